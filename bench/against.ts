@@ -1,8 +1,8 @@
 /**
- * Compares this build with built checkouts of other commits. All get the same loads from the same
- * programs. They take turns in short slices, so that a change in the machine's speed hits all
- * alike. Two processes of one build also differ by some percent, so each cluster is started
- * twice.
+ * Compares this build with built checkouts of other commits, using the same workloads and load
+ * generators. The builds alternate in short slices so that drift in machine speed affects them
+ * equally. Each cluster is started twice because even two processes of the same build differ by a
+ * few percent.
  */
 import { cpSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -24,7 +24,7 @@ interface Comparison {
 const SLICE = { operation: "put", clients: 100, keys: 100_000, seconds: 0.2 } as const;
 const SLICES = 9;
 const STARTS = 2;
-/** V8 needs this long to compile the code of three nodes on two cores. */
+/** Time for V8 to JIT-compile three nodes on two cores. */
 const WARM_SECONDS = 12;
 
 const WRITES: Loads = { "write, 1 client": { clients: 1 }, "write, 100 clients": {}, "write, 1,000 clients": { clients: 1_000 } };
@@ -50,12 +50,12 @@ const COMPARISONS: Readonly<Record<string, Comparison>> = {
   store: { nodes: 3, mode: "memory", loads: { "write, 100 clients": {} } },
 };
 
-/** Returns the parts of the comparison by their names. */
+/** Returns the parts of the comparison, keyed by name. */
 export function comparisons(setting: Setting, checkouts: readonly string[]): Readonly<Record<string, () => Promise<void>>> {
   return Object.fromEntries(Object.entries(COMPARISONS).map(([name, each]) => [name, () => compare(setting, checkouts, each)]));
 }
 
-/** Copies the benchmark's programs to a folder in which "d-engine" means the checkout. */
+/** Copies the benchmark programs to a directory in which "d-engine" resolves to the checkout. */
 export function homeFor(checkout: string, directoryPrefix: string): string {
   const home = mkdtempSync(directoryPrefix);
   cpSync(new URL(".", import.meta.url), home, { recursive: true });
@@ -96,7 +96,7 @@ async function compare(
   }
 }
 
-/** Measures one slice on each cluster. Another one begins in each round. */
+/** Measures one slice on each cluster, rotating which cluster goes first in each round. */
 async function inTurns(clusters: readonly Members[], load: Loads[string], round: number): Promise<readonly Measured[]> {
   const results: Measured[] = [];
   for (let turn = 0; turn < clusters.length; turn += 1) {

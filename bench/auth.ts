@@ -1,6 +1,7 @@
 /**
- * Measures what auth costs puts and gets over gRPC. Two servers get the same load in alternating
- * slices. One has auth off. The other has it on, and each call has a signed token.
+ * Measures the overhead of auth on puts and gets over gRPC. Two servers receive the same load in
+ * alternating slices: one with auth disabled, the other with auth enabled and a signed token on
+ * every call.
  */
 import { generateKeyPairSync } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
@@ -16,11 +17,11 @@ const KV = "etcdserverpb.KV";
 const CALLERS = 100;
 const PASSWORD = "correct horse";
 const VALUE = Buffer.alloc(VALUE_BYTES, 1);
-/** Each caller has ten keys under a prefix of its own. */
+/** Ten keys per caller, under a per-caller prefix. */
 const KEYS = Array.from({ length: CALLERS }, (_, caller) =>
   Array.from({ length: 10 }, (_, i) => Buffer.from(`/app/${caller}/${i}`)),
 );
-/** One user has a few connections. Each of many users has its own. */
+/** Either a single user on a few connections, or many users with one connection each. */
 const CROWDS = [
   { name: "one user", connections: 10, userOf: () => "shared" },
   { name: "100 users", connections: CALLERS, userOf: (caller: number) => `user-${caller}` },
@@ -29,7 +30,7 @@ const CROWDS = [
 interface Side {
   readonly pid: number;
   readonly clients: readonly WireClient[];
-  /** The options of each user's calls. There are none while auth is off. */
+  /** Call options by user. Empty while auth is disabled. */
   readonly logins: Map<string, { readonly headers: readonly string[] }>;
 }
 
@@ -77,7 +78,7 @@ async function startSide(context: Ending, directoryPrefix: string): Promise<Side
   return { pid: servers.programs()[0]!.child.pid!, clients, logins: new Map() };
 }
 
-/** None of the callers is root. Each user has a role for its own prefix. */
+/** No caller is root: each user has a role that grants its own prefix. */
 async function enableAuth({ clients: [client], logins }: Side): Promise<void> {
   const prefixes = new Map([["shared", "/app"], ...KEYS.map((_, caller) => [`user-${caller}`, `/app/${caller}`] as const)]);
   for (const [name, prefix] of prefixes) {
@@ -112,7 +113,7 @@ async function slice(side: Side, crowd: (typeof CROWDS)[number], call: "put" | "
   return { perSecond: operations / result.seconds, serverUs, clientUs: cpuUs / operations };
 }
 
-/** Returns the processor time of all threads of a process, in steps of 10 ms. Only Linux tells it. */
+/** Returns the CPU time of all threads of a process, with 10 ms resolution. Linux only. */
 function processorUs(pid: number): number {
   if (process.platform !== "linux") return Number.NaN;
   const fields = readFileSync(`/proc/${pid}/stat`, "latin1").split(") ").at(-1)!.split(" ");

@@ -1,11 +1,8 @@
-/**
- * Writes while backups are made in the same process. One backup follows another. The thread of the
- * callers reads them.
- */
+/** A write workload with back-to-back backups in the same process, consumed on the callers' thread. */
 import type { Engine } from "d-engine";
 import { runLoad, type LoadResult } from "./load.ts";
 
-/** Runs the load. When it ends, the backup that is being made is stopped. */
+/** Runs the workload, then aborts the backup in progress. */
 export async function runBackedUpLoad(
   engine: Engine,
   load: { readonly clients: number; readonly seconds: number },

@@ -1,4 +1,4 @@
-/** Measures the processor time that a call costs a remote client: connect() beside npm's etcd3. */
+/** Measures client-side CPU time per remote call, comparing connect() with npm's etcd3. */
 import { Servers } from "#servers";
 import { connect } from "d-engine/client";
 import { Etcd3 } from "etcd3";
@@ -13,7 +13,7 @@ const VALUE = Buffer.alloc(VALUE_BYTES, 1);
 
 type Call = (key: string) => Promise<unknown>;
 
-/** Both clients run in this process and take turns. They use the same server, in a process of its own. */
+/** Both clients run alternately in this process, against one server in a separate process. */
 export async function measureConnect({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
   const endings: (() => unknown)[] = [];
   try {
@@ -33,7 +33,7 @@ export async function measureConnect({ directoryPrefix, quick, print, goals }: S
     for (const [name, [own, other]] of Object.entries(calls)) {
       const pairs: (readonly [number, number])[] = [];
       while (pairs.length <= (quick ? 3 : 5)) pairs.push([await microsecondsOf(own, quick), await microsecondsOf(other, quick)]);
-      // The first pair only warms up.
+      // Discard the warm-up pair.
       pairs.shift();
       const [ownUs, otherUs] = ([0, 1] as const).map((side) => round(median(pairs.map((pair) => pair[side]))));
       print(`  ${name}: connect() ${ownUs} us, etcd3 ${otherUs} us`);
@@ -47,7 +47,7 @@ export async function measureConnect({ directoryPrefix, quick, print, goals }: S
   }
 }
 
-/** Counts all threads of this process, and its time in the kernel. */
+/** Includes user and system time of all threads in this process. */
 async function microsecondsOf(call: Call, quick: boolean): Promise<number> {
   const load = { clients: CALLERS, seconds: quick ? 0.5 : 1.5 };
   const { failures, cpuUs, operations } = await runLoad(load, (caller, count) =>

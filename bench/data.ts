@@ -1,4 +1,4 @@
-/** Measures increments of one busy key beside plain puts, and reads from a view. */
+/** Measures increments of one hot key against plain puts, and reads from a view. */
 import { Engine } from "d-engine";
 import { startEngine } from "./engine.ts";
 import type { Setting } from "./interruptions.ts";
@@ -11,9 +11,7 @@ const KEYS = 10_000;
 const CALLERS = 500;
 const VIEW_READS = 5_000_000;
 
-/**
- * Puts and increments take turns on one cluster. The first pair warms it up, and does not count.
- */
+/** Alternates puts and increments on one cluster. The first pair is a warm-up and is discarded. */
 export async function measureIncrements({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: KEYS });
   const load = { clients: CALLERS, keys: KEYS, seconds: quick ? 0.7 : 2 };

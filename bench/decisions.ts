@@ -1,4 +1,7 @@
-/** Measures one decision among 10,000 users with ten roles each, and 1,000 roles of 100 ranges. */
+/**
+ * Measures one authorization check with 10,000 users of ten roles each, and 1,000 roles of 100
+ * ranges each.
+ */
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { packAccountChange, readAccountChange, type AccountChange } from "#accounts/account-change";
@@ -13,11 +16,11 @@ const USERS = 10_000;
 const ROLES = 1_000;
 const USER_ROLES = 10;
 const RANGES = 100;
-/** So many different questions are asked in turn, so that the processor's caches help little. */
+/** Number of distinct requests to cycle through, enough to mostly defeat the CPU caches. */
 const QUESTIONS = 100_000;
 
 const digits = (number: number): string => String(number).padStart(4, "0");
-/** The ranges of all roles lie among each other, so that no role can be ruled out at a glance. */
+/** The ranges of all roles are interleaved so that no role can be ruled out cheaply. */
 const prefixOf = (role: number, range: number): string => `/services/service-${digits(range)}/team-${digits(role)}`;
 const roleOf = (user: number, place: number): number => (user * 7 + place * 97) % ROLES;
 
@@ -40,7 +43,7 @@ export function measureDecisions({ quick, print, goals }: Setting): Promise<void
         const start = Buffer.from(`${prefixOf(role, (at * 31 + turn) % RANGES)}/item-${at}`);
         return { caller: callers[user]!, where: what === "key" ? start : { start, end: Buffer.concat([start, Buffer.of(255)]) } };
       });
-      // The first round only warms up.
+      // Discard the warm-up round.
       const times = Array.from({ length: quick ? 4 : 10 }, () => microsecondsOf(ofThread, questions, verdict)).slice(1);
       const goal = summarize(`a decision: a ${what}, ${verdict}`, times, { unit: "us", required: 5, bound: "most" });
       print(`  a ${what}, ${verdict}: ${round(goal.median)} us of a processor`);
@@ -50,7 +53,7 @@ export function measureDecisions({ quick, print, goals }: Setting): Promise<void
   return Promise.resolve();
 }
 
-/** The changes are packed and read again, as they are on their way through the log. */
+/** Changes are encoded and decoded, as they would be when passing through the log. */
 function buildAccounts(): Accounts {
   const accounts = new Accounts();
   const apply = (change: AccountChange): void => {

@@ -1,26 +1,26 @@
-/** Starts one or three members of the engine as processes, so that they can be measured. */
+/** Starts a one- or three-member cluster of child processes for benchmarking. */
 import { ProcessCluster, type ClusterOptions } from "#process-cluster";
 import type { Members, Request } from "./work.ts";
 
 export type Mode = "durable" | "relaxed" | "slow" | "memory" | "timed";
 
 /**
- * The options of the engine for each mode. In all modes but `relaxed`, an acknowledged write is
- * synced on a majority. `home` is the folder of the benchmark's programs.
+ * Engine options for each mode. In every mode except `relaxed`, an acknowledged write has been
+ * synced on a quorum. `home` is the directory of the benchmark programs.
  */
 const modes = (home: string): Readonly<Record<Mode, ClusterOptions["engine"] & {}>> => ({
   durable: {},
-  /** Members do not sync anything. */
+  /** No fsync at all. */
   relaxed: { unsafeNoFsync: true },
-  /** Each sync takes 2 ms more. */
+  /** Adds 2 ms to every sync. */
   slow: { workerUrl: new URL("slow/worker.js", home) },
-  /** Members have their record store in memory. */
+  /** In-memory record store. */
   memory: { store: "memory" },
-  /** The node's thread measures how long it was held up. */
+  /** Records event-loop stalls on the node thread. */
   timed: { workerUrl: new URL("timed/worker.js", home) },
 });
 
-/** Makes a cluster whose members are not started yet. */
+/** Creates a cluster without starting its members. */
 export function createMembers(options: Omit<ClusterOptions, "program">, home: string = import.meta.url): Promise<Members> {
   return ProcessCluster.create<Request>({ ...options, program: new URL("member.js", home) });
 }
@@ -31,7 +31,7 @@ export async function startEngine(options: {
   readonly nodes: 1 | 3;
   readonly mode: Mode;
   readonly keys: number;
-  /** The URL of a copy of this folder that uses another build of the engine (against.ts). */
+  /** URL of a copy of this directory that resolves to another build of the engine (against.ts). */
   readonly home?: string;
 }): Promise<Members> {
   const { mode, keys, home = import.meta.url, ...rest } = options;

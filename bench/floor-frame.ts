@@ -1,15 +1,13 @@
 /**
- * The messages between the processes of the floor. Each has a length, a kind and a body. The body
- * of an acknowledgement is a count.
+ * Wire format of the floor benchmark. A frame consists of a length, a kind and a body. The body of
+ * an acknowledgment is a count.
  */
 import type { Socket } from "node:net";
 
 export const APPEND = 1;
 export const ROUND = 2;
 
-/**
- * Cuts a stream into frames, and calls `handle` for each. The body is a view of the received bytes.
- */
+/** Splits a stream into frames and calls `handle` for each. The body aliases the received bytes. */
 export function onFrames(socket: Socket, handle: (kind: number, body: Buffer) => void): void {
   let rest: Buffer | undefined;
   socket.on("data", (chunk: Buffer) => {

@@ -1,12 +1,10 @@
 /**
- * A process of the floor. The floor does only what every such engine must do. It shows what that
- * costs.
+ * One process of the floor, a baseline that does only the work that no replicated store can avoid.
  *
- * A write is batched with the other writes of its turn. The batch is sent to two processes, and all
- * three write and sync it. Each syncs one group at a time, while the next group gathers. The write
- * is acknowledged when two of the three have it on disk. Linearizable reads are batched in the same
- * way. They are answered after one round to a majority, without the disk. There are no terms,
- * elections or threads, and no history or recovery.
+ * Writes are batched per event-loop iteration. Each batch is sent to two followers, and all three
+ * processes write and sync it with group commit. A write is acknowledged once it is durable on two
+ * of the three. Linearizable reads are batched the same way and served after one quorum round trip,
+ * without disk I/O. There are no terms, elections, threads, history or recovery.
  *
  *   node floor-member.js DIRECTORY follower
  *   node floor-member.js DIRECTORY leader PORT PORT
@@ -70,7 +68,7 @@ function openLog(name: string, durable: (buffers: number) => void): (bytes: Buff
 
 async function follow(): Promise<void> {
   const server = net.createServer({ noDelay: true }, (socket) => {
-    // The first append opens the log. A connection that only reads needs none.
+    // Opened on the first append, since a read-only connection needs no log.
     let append: ((bytes: Buffer) => void) | undefined;
     onFrames(socket, (kind, body) => {
       if (kind === ROUND) {
@@ -114,10 +112,7 @@ async function lead(ports: readonly number[]): Promise<void> {
     ),
   );
 
-  /**
-   * These take the place of writes that were acknowledged and reads that were answered, so that
-   * their memory can be freed.
-   */
+  /** Placeholders that replace completed write and read batches so that those can be garbage collected. */
   const done: Write[] = [];
   const answered: Read[] = [];
 
@@ -139,7 +134,7 @@ async function lead(ports: readonly number[]): Promise<void> {
   const roundsOf = [0, 0];
   let confirmed = 0;
   const confirm = (): void => {
-    // This process and one other are a majority of the three.
+    // This process plus one follower is a quorum.
     for (const reached = Math.max(...roundsOf); confirmed < reached; confirmed += 1) {
       for (const read of rounds[confirmed] ?? []) read.resolve(state.get(read.key));
       rounds[confirmed] = answered;

@@ -1,14 +1,11 @@
-/**
- * Starts the three processes of the floor. They are measured in the same way as the engine's
- * members.
- */
+/** Starts the three floor processes, which are measured the same way as the engine's members. */
 import { NodeProcess } from "#process-cluster";
 import type { Member, Request } from "./work.ts";
 
 export interface Floor {
-  /** The first one is the leader. */
+  /** The leader comes first. */
   readonly nodes: readonly Member[];
-  /** The ports of the followers. */
+  /** The followers' ports. */
   readonly ports: readonly number[];
 }
 

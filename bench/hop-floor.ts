@@ -1,10 +1,10 @@
 /**
- * The hop floor shows what it costs to ask another thread of the same process for values of 256
- * bytes, and nothing else. All reads of a turn are sent as one buffer and answered with one buffer.
- * Each value is copied for its caller.
+ * The hop floor: the bare cost of fetching 256-byte values from another thread in the same process.
+ * All reads of an event-loop iteration share one request buffer and one response buffer, and each
+ * value is copied out for its caller.
  *
- * If the ports of the floor's followers are given, each buffer also costs a round to a majority.
- * This is the least that a linearizable read can cost in an engine that has a thread of its own.
+ * Given the ports of the floor's followers, each buffer also takes a quorum round trip. That is the
+ * minimum cost of a linearizable read in an engine that runs on its own thread.
  */
 import net from "node:net";
 import { isMainThread, parentPort, Worker, workerData } from "node:worker_threads";
@@ -79,7 +79,7 @@ async function answerReads(port: NonNullable<typeof parentPort>): Promise<void> 
           const socket = net.connect({ port: number, host: "127.0.0.1", noDelay: true }, () => resolve(socket));
           onFrames(socket, () => {
             reached[i] = (reached[i] ?? 0) + 1;
-            // This process and one other are a majority of the three.
+            // This process plus one follower is a quorum.
             for (const most = Math.max(...reached); confirmed < most; confirmed += 1) {
               const buffer = rounds.shift();
               if (buffer !== undefined) answer(buffer);

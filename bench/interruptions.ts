@@ -1,6 +1,6 @@
 /**
- * Measures what callers notice when a member stops, dies or is added. A pause is the longest call
- * of all callers, because each caller begins its next call when the one before has ended.
+ * Measures the impact on callers when a member stops, crashes or joins. The load is a closed loop,
+ * so a pause is measured as the maximum latency across all callers.
  */
 import { rmSync } from "node:fs";
 import path from "node:path";
@@ -9,28 +9,25 @@ import type { LoadResult } from "./load.ts";
 import { median, round, summarize, type Goal } from "./report.ts";
 import type { Member, Members } from "./work.ts";
 
-/** Holds what the main program gives to each part of the benchmark. */
+/** Context that the main program passes to each part of the benchmark. */
 export interface Setting {
   readonly directoryPrefix: string;
   readonly quick: boolean;
   readonly print: (text: string) => void;
-  /** The results are added here. */
+  /** Collects the results. */
   readonly goals: Goal[];
 }
 
 const KEYS = 1_000;
-/** The callers of a load on several members, all together. */
+/** Total number of callers in a load spread over several members. */
 const CLIENTS = 100;
-/** How long the callers run before something happens to a member. */
+/** How long the callers run before a member is disrupted. */
 const BEFORE_MS = 1_000;
 const LOOK_MS = 20;
 
 const after = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
-/**
- * Kills the leader with SIGKILL, and measures how long it takes until another member has a write
- * acknowledged.
- */
+/** Kills the leader with SIGKILL and measures the time until another member acknowledges a write. */
 export async function withoutLeader({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
   const kills = quick ? 5 : 50;
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: 0 });
@@ -64,9 +61,9 @@ async function restart(cluster: Members, member: Member): Promise<{ readonly pau
         other.ask<LoadResult>({ kind: "load", operation: "put", clients: CLIENTS / others.length, seconds, keys: KEYS }),
       ),
     );
-  // The engine compiles its code in the first calls.
+  // JIT warm-up.
   await write(BEFORE_MS / 1_000);
-  // The callers go on until the member is back, in steps of this length.
+  // The callers keep writing, in fixed-length rounds, until the member is back.
   const results: LoadResult[] = [];
   let isBack = false;
   const writing = (async () => {
@@ -119,7 +116,7 @@ export async function rollingRestart({ directoryPrefix, quick, goals }: Setting)
 
 const sum = (values: readonly number[]): number => values.reduce((one, other) => one + other, 0);
 
-/** Adds two nodes to one that has many keys. Measures the time until all three vote. */
+/** Adds two nodes to a single node with many keys, and measures the time until all three are voters. */
 export async function joiningNodes({ directoryPrefix, quick, goals }: Setting): Promise<void> {
   const keys = quick ? 20_000 : 100_000;
   const times: number[] = [];
@@ -139,8 +136,8 @@ export async function joiningNodes({ directoryPrefix, quick, goals }: Setting): 
 }
 
 /**
- * Gives a follower an empty disk, so that it gets everything as a snapshot. Measures how long that
- * takes, and how many writes there are meanwhile.
+ * Wipes a follower's disk so that it must catch up from a snapshot. Measures how long that takes,
+ * and write throughput during the transfer.
  */
 export async function besideSnapshot({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
   const megabytes = quick ? 100 : 1_000;
@@ -153,7 +150,7 @@ export async function besideSnapshot({ directoryPrefix, quick, print, goals }: S
   await cluster.start();
   const leader = await cluster.leader();
   await leader.ask({ kind: "fill", keys: (megabytes * 1e6) / valueBytes, valueBytes });
-  // These writes overwrite few keys, so that the data stay as large as they are.
+  // Overwrites a few keys so that the data size stays constant.
   const write = async (): Promise<number> => {
     const load = { kind: "load", operation: "put", clients: CLIENTS, keys: KEYS, seconds: quick ? 1 : 3 } as const;
     const { operations, seconds } = await leader.ask<LoadResult>(load);

@@ -1,7 +1,7 @@
 /**
- * A closed loop: each caller begins its next call when the one before has ended. For each call the
- * load reads the clock once. This costs the same for the engine and for the floors. The latency of
- * a call is the time from the call to its answer, as the caller sees it.
+ * A closed-loop load generator: each caller issues its next call when the previous one completes.
+ * The clock is read once per call, an overhead that is the same for the engine and the floors.
+ * Latency is measured at the caller, from call to response.
  */
 
 export interface LoadResult {
@@ -10,17 +10,17 @@ export interface LoadResult {
   readonly p50Us: number;
   readonly p99Us: number;
   readonly maxUs: number;
-  /** The processor time that all threads of this process used while the load ran. */
+  /** CPU time used by all threads of this process during the load. */
   readonly cpuUs: number;
-  /** The number of calls that were refused or failed. */
+  /** Number of rejected or failed calls. */
   readonly failures: number;
 }
 
-/** If there are more calls than this, only the latencies of the first ones count. */
+/** Maximum number of latency samples. Later calls are not sampled. */
 const SAMPLES_MAX = 4_000_000;
 /**
- * Each load uses the memory of the one before. A new buffer of this size would start a full garbage
- * collection, and its time would count as that of the calls.
+ * Reused across loads. Allocating a buffer this large would trigger a full GC, whose pause would be
+ * attributed to the calls.
  */
 let spareSamples: Float64Array | undefined;
 
@@ -59,17 +59,17 @@ export async function runLoad(
   return { operations, seconds, p50Us: at(0.5), p99Us: at(0.99), maxUs: at(1), cpuUs: user + system, failures };
 }
 
-/** Returns a key of 8 bytes. */
+/** Returns an 8-byte key. */
 export function makeKey(number: number): string {
   return String(number).padStart(8, "0");
 }
 
-/** Makes all keys in advance. Each has 8 bytes. */
+/** Generates all 8-byte keys up front. */
 export function makeKeys(count: number): readonly string[] {
   return Array.from({ length: count }, (_, i) => makeKey(i));
 }
 
-/** Spreads the callers over the keys without randomness. */
+/** Spreads the callers over the keys deterministically. */
 export function keyIndex(client: number, count: number, keys: number): number {
   return (client * 7919 + count * 31) % keys;
 }

@@ -1,5 +1,5 @@
 /**
- * A member of the engine whose process takes locks.
+ * A member process that acquires locks.
  *
  *   node lock-member.js OPTIONS        the options of Engine.open, as JSON
  */
@@ -13,16 +13,16 @@ export type LockOrder =
   | { readonly kind: "takeTurns"; readonly turns: number }
   | CommonOrder;
 
-/** One holding of the shared lock. All processes of a machine read the same clock. */
+/** One interval of holding the shared lock. Timestamps come from a machine-wide clock. */
 export interface Holding {
   readonly pid: number;
   readonly acquiredAtMs: number;
   readonly releasedAtMs: number;
-  /** How long a put took that was made under the lock. */
+  /** Latency of a put issued while holding the lock. */
   readonly writeMs: number;
 }
 
-/** The holder waits this long before its put and before its release. So both find an idle cluster. */
+/** Delay before the holder's put and before its release, so that both hit an idle cluster. */
 const IDLE_MS = 5;
 
 const nowMs = (): number => Number(process.hrtime.bigint() / 1000n) / 1000;

@@ -1,4 +1,7 @@
-/** Measures locks on three nodes: their rate beside npm's etcd3 on a real etcd, and their handover. */
+/**
+ * Measures locks on three nodes: throughput compared with npm's etcd3 on a real etcd, and handover
+ * latency.
+ */
 import { spawnSync } from "node:child_process";
 import { ProcessCluster, type NodeProcess } from "#process-cluster";
 import { Servers } from "#servers";
@@ -11,7 +14,7 @@ import { median, round, summarize } from "./report.ts";
 type LockMember = NodeProcess<LockOrder>;
 
 const CALLERS = 100;
-/** The variable is the one that the tests use for an etcd that is newer than the system's. */
+/** The same variable that the tests use to select an etcd newer than the system's. */
 const ETCD = process.env["NEWEST_ETCD"] ?? "etcd";
 
 export async function measureLocks(setting: Setting): Promise<void> {
@@ -30,7 +33,7 @@ export async function measureLocks(setting: Setting): Promise<void> {
   }
 }
 
-/** Both sides call their leader. They take turns, and the first two rounds do not count. */
+/** The two sides alternate, each calling its own leader. The first two rounds are discarded. */
 async function ownLocks({ quick, print, goals, directoryPrefix }: Setting, leader: LockMember): Promise<void> {
   const load = { clients: CALLERS, seconds: quick ? 1 : 3 };
   const rateOf = ({ operations, failures, seconds }: LoadResult): number => (operations - failures) / seconds;
@@ -55,7 +58,7 @@ async function ownLocks({ quick, print, goals, directoryPrefix }: Setting, leade
   }
 }
 
-/** Starts three members with etcd's defaults, and returns a client of their leader. */
+/** Starts a three-member etcd with default settings and returns a client for its leader. */
 async function startEtcd(directoryPrefix: string, ends: (() => unknown)[]): Promise<Etcd3 | undefined> {
   if (spawnSync(ETCD, ["--version"]).error !== undefined) return undefined;
   const servers = await Servers.start({ after: (end) => ends.push(end) }, ETCD, 3, { directoryPrefix, flags: () => [] });
@@ -68,14 +71,14 @@ async function startEtcd(directoryPrefix: string, ends: (() => unknown)[]): Prom
   throw new Error("no member of etcd leads");
 }
 
-/** A handover lasts from the call of release() in one process until lock() resolves in the other. */
+/** Handover latency runs from the release() call in one process until lock() resolves in the other. */
 async function handovers({ quick, print, goals }: Setting, name: string, pair: readonly LockMember[]): Promise<void> {
   const rounds: { readonly handoverMs: number; readonly writeMs: number }[] = [];
   for (let turn = 0; turn <= (quick ? 3 : 5); turn++) {
     const each = await Promise.all(pair.map((member) => member.ask<Holding[]>({ kind: "takeTurns", turns: quick ? 30 : 100 })));
     const all = each.flat().toSorted((a, b) => a.acquiredAtMs - b.acquiredAtMs);
     const passed = all.slice(1).map((to, at) => ({ from: all[at]!, to }));
-    // The two directions differ. So each has its own median, and the two are averaged.
+    // The two directions are asymmetric, so take the median of each and average them.
     const directions = each.map(([own]) => passed.filter(({ from, to }) => from.pid === own!.pid && to.pid !== from.pid));
     const handoverMs = median(directions.map((list) => median(list.map(({ from, to }) => to.acquiredAtMs - from.releasedAtMs))));
     if (turn > 0) rounds.push({ handoverMs, writeMs: median(each.map((list) => median(list.map(({ writeMs }) => writeMs)))) });

@@ -1,6 +1,6 @@
 /**
- * Measures many first logins at once, as after a failover, and the writes of another client
- * meanwhile. A real etcd gets the same, if NEWEST_ETCD names one.
+ * Measures a burst of first-time authentications, as after a failover, and its effect on another
+ * client's writes. Runs the same load against a real etcd if NEWEST_ETCD is set.
  */
 import { availableParallelism } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -11,7 +11,7 @@ import { round, summarize } from "./report.ts";
 
 const AUTH = "etcdserverpb.Auth";
 const PASSWORD = "correct horse";
-/** The logins are spread over this many connections. */
+/** Number of connections that the authentications are spread over. */
 const CONNECTIONS = 20;
 const WRITE_PAUSE_MS = 2;
 const PATIENT = { timeoutMs: 600_000 };
@@ -25,7 +25,7 @@ interface Size {
 interface Storm {
   readonly seconds: number;
   readonly failures: number;
-  /** The p99 of the other client's writes, during the logins and before them. */
+  /** p99 latency of the other client's writes, during and before the burst. */
   readonly p99Ms: number;
   readonly calmP99Ms: number;
 }
@@ -54,7 +54,7 @@ export async function measureLogins({ directoryPrefix, quick, print, goals }: Se
   }
 }
 
-/** Starts a server, and measures the logins of many users, and then those of one user. */
+/** Starts a server and measures two authentication bursts: by many users, then by a single user. */
 async function storms(program: string, directoryPrefix: string, size: Size): Promise<readonly Storm[]> {
   const endings: (() => unknown)[] = [];
   const context = { after: (end: () => unknown) => void endings.unshift(end) };
@@ -75,10 +75,10 @@ async function storms(program: string, directoryPrefix: string, size: Size): Pro
     const put = { key: Buffer.from("key"), value: Buffer.alloc(256) };
     const write = () =>
       writer!.call("etcdserverpb.KV", "Put", put, { ...PATIENT, headers: ["token", token] }).catch((error: unknown) => {
-        // etcd gives up on some writes during the logins. Such a write counts with the time it took.
+        // etcd fails some writes during the burst. Their latency still counts.
         if (program === "ours") throw error;
       });
-    await p99During(sleep(size.calmMs), write); // This only warms up.
+    await p99During(sleep(size.calmMs), write); // Warm-up.
     const results: Storm[] = [];
     for (const names of [users, users.map(() => "shared")]) {
       const calmP99Ms = await p99During(sleep(size.calmMs), write);
@@ -97,9 +97,7 @@ async function storms(program: string, directoryPrefix: string, size: Size): Pro
   }
 }
 
-/**
- * Writes one value after another until `time` has passed. Resolves with their p99 in milliseconds.
- */
+/** Writes sequentially until `time` resolves. Returns the p99 latency in milliseconds. */
 async function p99During(time: Promise<unknown>, write: () => Promise<unknown>): Promise<number> {
   let isOver = false;
   void time.then(() => (isOver = true));

@@ -1,6 +1,6 @@
 /**
- * Measures embedded writes, one at a time, for the table of `npm run bench:etcd`. This build and an
- * earlier one take turns in short slices. The rows are printed as JSON.
+ * Measures sequential embedded writes for the `npm run bench:etcd` table, alternating between this
+ * build and an earlier one in short slices. Prints the rows as JSON.
  *
  *   node lone-writes.js '{ "directory": "/tmp", "quick": true, "against": "../before" }'
  */
@@ -19,7 +19,7 @@ const homes = new Map([["this", import.meta.url]]);
 if (against !== undefined) homes.set("before", homeFor(against, directoryPrefix));
 
 const SLICE = { operation: "put", clients: 1, keys: 1_000, seconds: 0.2 } as const;
-/** V8 needs this long to compile the code of one node. */
+/** Time for V8 to JIT-compile one node. */
 const WARM_SECONDS = quick === true ? 3 : 4;
 const SLICES = 21;
 
@@ -31,7 +31,8 @@ async function measureSlices(nodes: 1 | 3, mode: Mode): Promise<Slices> {
     const sides = [];
     for (const [name, home] of homes)
       sides.push({ name, cluster: await startEngine({ directoryPrefix, nodes, mode, keys: SLICE.keys, home }) });
-    // The sides also warm up in turns. One that had been idle for long would collect garbage while it is measured.
+    // Alternate during warm-up too. A side that had been idle for long would run a GC while being
+    // measured.
     for (let second = 0; second < WARM_SECONDS * nodes; second += 1)
       for (const { cluster } of sides) await measure(cluster.nodes, { ...SLICE, seconds: 1 });
     for (let slice = 0; slice < SLICES; slice += 1) {

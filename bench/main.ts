@@ -1,12 +1,12 @@
 /**
- * The benchmark: `npm run bench -- [--quick] [--only NAME[,NAME]] [--json FILE]`. With
- * `--against DIRECTORY` it compares this build with another one instead (against.ts).
+ * Benchmark entry point: `npm run bench -- [--quick] [--only NAME[,NAME]] [--json
+ * FILE]`. With `--against DIRECTORY`, compares this build with another one instead (against.ts).
  *
- * The main loads of three nodes are compared with a floor (floor-member.ts, hop-floor.ts). The
- * engine and its floor first run for a while to warm up. Then they take turns. The first round of
- * each does not count, and five pairs of rounds follow, or three with `--quick`. The result is the
- * median of the pairs' ratios. Most goals are such ratios, because absolute numbers depend on the
- * machine and on what else it does.
+ * The main three-node workloads are compared with a floor (floor-member.ts, hop-floor.ts). After a
+ * warm-up, the engine and the floor run alternately. The first round of each is discarded, then
+ * five pairs of rounds are measured (three with `--quick`). The result is the median of the
+ * per-pair ratios. Most goals are ratios because absolute numbers depend on the machine and its
+ * background load.
  */
 import { closeSync, fdatasyncSync, mkdtempSync, openSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import os from "node:os";
@@ -42,8 +42,8 @@ const { values: flags } = parseArgs({
 const quick = flags.quick;
 const SECONDS = quick ? 0.7 : 2;
 /**
- * How long 1,000 clients write before anything is measured. V8 needs this time to compile the code
- * of a node. The few lines of the floor need none.
+ * Warm-up time, with 1,000 clients writing, for V8 to JIT-compile the node. The floor is small
+ * enough not to need it.
  */
 const WARM_SECONDS = quick ? 3 : 20;
 const PAIRS = quick ? 3 : 5;
@@ -78,7 +78,7 @@ const hot: readonly Load[] = [
   { name: "linearizable read, 100 clients, ten hot keys", operation: "linearizable", clients: 100, keys: 10 },
 ];
 
-/** Measures what a sync costs on this disk: one thread overwrites 4 KiB, and calls fdatasync. */
+/** Measures this disk's sync latency by overwriting 4 KiB and calling fdatasync from one thread. */
 function measureSync(directory: string): { readonly p50Ms: number; readonly p99Ms: number } {
   const file = openSync(path.join(directory, "sync"), "w");
   const block = Buffer.alloc(4096, 1);
@@ -115,7 +115,7 @@ function show(title: string, rows: readonly Row[]): void {
 /** Returns the row with the median throughput. */
 const middle = (rows: readonly Row[]): Row => rows.toSorted((a, b) => a.perSecond - b.perSecond)[rows.length >> 1] as Row;
 
-/** Measures loads that have no floor. The first round of each does not count. */
+/** Measures workloads that have no floor, discarding the first round of each. */
 async function absolute(
   title: string,
   setup: { readonly nodes: 1 | 3; readonly mode: Mode },
@@ -131,9 +131,7 @@ async function absolute(
   show(title, rows);
 }
 
-/**
- * Takes several measurements in turn, and returns the rows of each. The first round does not count.
- */
+/** Interleaves several measurements and returns the rows of each, discarding the first round. */
 async function inTurn<Measurements extends readonly (readonly [name: string, run: () => Promise<Measured>])[]>(
   ...measurements: Measurements
 ): Promise<{ readonly [At in keyof Measurements]: readonly Row[] }> {
@@ -147,7 +145,7 @@ async function inTurn<Measurements extends readonly (readonly [name: string, run
   return rows as { [At in keyof Measurements]: Row[] };
 }
 
-/** Measures the engine and the floor in turn. */
+/** Measures the engine and the floor alternately. */
 async function pairs(
   cluster: Members,
   floor: Floor,
@@ -276,7 +274,7 @@ interface Pair {
   readonly without: string;
 }
 
-/** Measures writes alone, and writes with something else, in turn on one cluster. */
+/** Alternates plain writes with a variant workload on one cluster. */
 async function besidePuts(title: string, loads: readonly Pair[]): Promise<void> {
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "durable", keys: KEYS });
   const rows: Row[] = [];
@@ -324,8 +322,8 @@ const watched: readonly Pair[] = [
 ];
 
 /**
- * Measures durable writes in turn on two clusters. One has the default record store, and the other
- * has its record store in memory.
+ * Compares durable writes on two clusters, one with the default record store and one with the
+ * in-memory store.
  */
 async function besideMemory(): Promise<void> {
   const start = (mode: Mode): Promise<Members> => startEngine({ directoryPrefix, nodes: 3, mode, keys: KEYS });
@@ -344,8 +342,8 @@ async function besideMemory(): Promise<void> {
 }
 
 /**
- * Measures writes during backups of many keys on one node. Each round is compared with the rounds
- * before and after it, which have no backups.
+ * Measures writes during backups of a single node with many keys. Each round is compared with the
+ * backup-free rounds before and after it.
  */
 async function backups(): Promise<void> {
   const keys = quick ? 100_000 : 1_000_000;
@@ -372,15 +370,13 @@ async function backups(): Promise<void> {
   );
 }
 
-/** Returns the memory of a member's process, in MB. */
+/** Returns the memory usage of a member process, in MB. */
 async function memoryOf(member: Member): Promise<{ readonly residentMb: number; readonly dataMb: number }> {
   const { rssBytes, dataBytes } = await member.ask<Memory>({ kind: "memory" });
   return { residentMb: rssBytes / 2 ** 20, dataMb: dataBytes / 2 ** 20 };
 }
 
-/**
- * Measures how much memory one node with many keys needs, and how long it takes to open it again.
- */
+/** Measures the memory footprint and reopen time of a single node with many keys. */
 async function manyKeys(): Promise<void> {
   const keys = quick ? 100_000 : 1_000_000;
   const cluster = await startEngine({ directoryPrefix, nodes: 1, mode: "durable", keys });
@@ -405,8 +401,8 @@ async function manyKeys(): Promise<void> {
 }
 
 /**
- * Overwrites many keys on one node at a steady rate. Measures how long the node's thread is held up
- * at most, and how much memory history takes.
+ * Overwrites many keys on one node at a fixed rate. Measures the longest stall of the node thread
+ * and the memory used by history.
  */
 async function steadyWrites(): Promise<void> {
   const keys = quick ? 100_000 : 1_000_000;
@@ -436,7 +432,7 @@ async function steadyWrites(): Promise<void> {
   );
 }
 
-/** Deletes many keys with one command, while there are reads on each member. */
+/** Deletes many keys with one command while every member serves reads. */
 async function bigDeletion(): Promise<void> {
   const keys = quick ? 100_000 : 1_000_000;
   const cluster = await startEngine({ directoryPrefix, nodes: 3, mode: "timed", keys });
@@ -522,7 +518,7 @@ async function main(): Promise<number> {
       `${JSON.stringify({ node: process.version, cores: os.cpus().length, sync, quick, tables, goals: goals.map((goal) => ({ ...goal, reached: isReached(goal) })) }, undefined, 2)}\n`,
     );
   }
-  // A benchmark is not a test. So a missed goal is not an error, but a failure to measure is.
+  // A benchmark is not a test: only a failure to measure is an error, a missed goal is not.
   return 0;
 }
 

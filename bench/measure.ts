@@ -1,17 +1,17 @@
-/** Runs loads on members of the engine or of a floor, and measures what they cost. */
+/** Runs workloads on the engine or a floor and measures their cost. */
 import { leaderOf } from "#process-cluster";
 import type { LoadResult } from "./load.ts";
 import type { Member, Operation, Watchers } from "./work.ts";
 
 export interface Measured extends LoadResult {
   readonly perSecond: number;
-  /** The processor time per operation of all members together, with their callers. */
+  /** CPU time per operation, summed over all members and including the callers. */
   readonly cpuPerOperationUs: number;
 }
 
 /**
- * Runs one load from callers in the leader's process. Measures what it costs all processes
- * together.
+ * Runs one workload with the callers in the leader's process, and measures the total cost across
+ * all processes.
  */
 export async function measure(
   members: readonly Member[],

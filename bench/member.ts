@@ -1,6 +1,5 @@
 /**
- * A member of the engine in a process of its own. If it is the leader, the callers of the benchmark
- * run in the same process.
+ * A member process. The leader's process also hosts the benchmark's callers.
  *
  *   node member.js OPTIONS        the options of Engine.open, as JSON
  */
@@ -14,7 +13,7 @@ import { runWatchedLoad } from "./watched-load.ts";
 import { cpuUs, VALUE_BYTES, type Request } from "./work.ts";
 
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
-/** How long a single member took from the start of its opening to its first read. */
+/** For a single-member cluster, the time from the start of open to the first read. */
 let firstReadMs = Number.NaN;
 const engine = await serveOrders(openEngine, answer);
 
@@ -57,8 +56,8 @@ async function answer(request: Request): Promise<unknown> {
       return (await engine.members()).members.filter(({ role }) => role === "voter").length;
     case "fill": {
       const filling = new Uint8Array(request.valueBytes ?? VALUE_BYTES).fill(3);
-      // The keys are written in steps, so that there are not too many pending calls. No key is kept
-      // here, so that the resident memory is only the engine's.
+      // Write in chunks to limit the number of pending calls. Keys are not retained here, so that
+      // resident memory reflects only the engine.
       const step = Math.min(FILL_STEP, Math.ceil(FILL_BYTES / filling.length));
       for (let at = 0; at < request.keys; at += step) {
         const count = Math.min(step, request.keys - at);
@@ -95,7 +94,7 @@ async function answer(request: Request): Promise<unknown> {
           await engine.put("first-write", String(process.pid), { timeoutMs: 30_000 });
           return { atMs: Number(process.hrtime.bigint() / 1000n) / 1000 };
         } catch {
-          // This write was under way when the leader died. The next one waits for the new leader.
+          // The write was in flight when the leader died. The next one waits for the new leader.
         }
       }
     case "port":

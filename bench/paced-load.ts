@@ -1,17 +1,15 @@
 /**
- * An open loop: it begins `perSecond` calls a second, and does not wait for earlier ones. So a
- * stall delays all calls that are due meanwhile, and the latencies show it. A closed loop would
- * only wait, and would hide the stall.
+ * An open-loop load generator: issues `perSecond` calls per second without waiting for earlier
+ * ones. A stall therefore shows up in the latency of every call that falls due during it, whereas a
+ * closed loop would hide it (coordinated omission).
  */
 import type { LoadResult } from "./load.ts";
 
-/**
- * The most calls that may be under way. At this bound the load begins fewer calls than it should.
- */
+/** Maximum number of calls in flight. At this limit the load falls below its target rate. */
 const PENDING_MAX = 20_000;
 const SAMPLES_MAX = 4_000_000;
 
-/** Runs the load. The latency of a call is the time from the call to its answer. */
+/** Runs the load. Latency is measured from call to response. */
 export async function runPacedLoad(
   perSecond: number,
   secondsMin: number,

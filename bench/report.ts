@@ -1,4 +1,4 @@
-/** Makes the tables of results, and the table that says which goals were reached. */
+/** Formats the result tables and the table of goals met or missed. */
 
 export interface Row {
   readonly name: string;
@@ -11,15 +11,13 @@ export interface Row {
 
 export interface Goal {
   readonly name: string;
-  /** The median, the lowest and the highest result of the pairs, in `unit`. */
+  /** Median, minimum and maximum over the pairs, in `unit`. */
   readonly median: number;
   readonly low: number;
   readonly high: number;
   readonly unit: string;
   readonly required: number;
-  /**
-   * With "least" the median must be at least `required`. With "most" it must be at most `required`.
-   */
+  /** Whether the median must be at least or at most `required`. */
   readonly bound: "least" | "most";
 }
 
@@ -39,8 +37,8 @@ export const isReached = (goal: Goal): boolean =>
   goal.bound === "least" ? goal.median >= goal.required : goal.median <= goal.required;
 
 /**
- * Rounds to three significant digits if the number is below 100, and to a whole number otherwise.
- * For example, 1234.5 becomes "1,235".
+ * Rounds to three significant digits below 100 and to an integer otherwise. For example, 1234.5
+ * becomes "1,235".
  */
 export function round(value: number): string {
   if (!Number.isFinite(value)) return "-";

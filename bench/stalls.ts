@@ -1,13 +1,13 @@
 /**
- * Reads how long the node's thread of this process was held up. The timed worker (timed/worker.ts)
- * writes this to shared memory.
+ * Reads the node thread's stall statistics, which the timed worker (timed/worker.ts) writes to
+ * shared memory.
  */
 import { setEnvironmentData } from "node:worker_threads";
 import { STALLS, type Stalls } from "./work.ts";
 
 const memory = new Float64Array(new SharedArrayBuffer(24));
 
-/** Shares the memory with the worker. Call it before the engine is opened. */
+/** Shares the memory with the worker. Must be called before the engine is opened. */
 export function watchStalls(): void {
   setEnvironmentData(STALLS, memory.buffer);
 }

@@ -1,6 +1,6 @@
 /**
- * Writes while the process of the callers also has open watches. The load lasts until every watch
- * has received all its events.
+ * A write workload with watches open in the callers' process. It lasts until every watch has
+ * received all its events.
  */
 import type { Engine, Watch } from "d-engine";
 import { runLoad, type LoadResult } from "./load.ts";

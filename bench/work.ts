@@ -1,12 +1,12 @@
-/** The requests of the benchmark's main process to a member of the engine or of a floor. */
+/** Requests from the benchmark's main process to a member of the engine or a floor. */
 import type { CommonOrder, NodeProcess, ProcessCluster } from "#process-cluster";
 
-/** The operation of each call. `txn` is a transaction that compares one key, and writes it. */
+/** The operation that each call performs. `txn` compares one key and writes it. */
 export type Operation = "put" | "increment" | "txn" | "linearizable" | "lease" | "eventual";
 
 /**
- * Watches in the process of the callers. Each watches one key. This is either the key that the load
- * writes, or a key that is never written.
+ * Single-key watches in the callers' process, either on the key that the load writes or on keys
+ * that are never written.
  */
 export interface Watchers {
   readonly count: number;
@@ -21,61 +21,46 @@ export type Request =
       readonly seconds: number;
       readonly keys: number;
       readonly watchers?: Watchers;
-      /**
-       * If true, one backup after another is read while the load lasts. Their bytes are thrown
-       * away.
-       */
+      /** Streams back-to-back backups during the load and discards their bytes. */
       readonly backups?: boolean;
-      /**
-       * The number of calls that are begun each second. Without it, each client begins a call when
-       * the one before has ended.
-       */
+      /** Calls issued per second. If omitted, the load is a closed loop. */
       readonly perSecond?: number;
     }
-  /** Writes every key once. The default length of a value is VALUE_BYTES. */
+  /** Writes every key once. The value size defaults to VALUE_BYTES. */
   | { readonly kind: "fill"; readonly keys: number; readonly valueBytes?: number }
-  /** Asks for the user and system time that the process has used so far, in microseconds. */
+  /** Returns the process's cumulative user and system CPU time, in microseconds. */
   | { readonly kind: "cpu" }
   | { readonly kind: "memory" }
-  /**
-   * Asks how long the node's thread was held up since the last such request. The member's mode must
-   * be `timed`.
-   */
+  /** Returns the node thread's stalls since the previous such request. Requires the `timed` mode. */
   | { readonly kind: "stalls" }
   /** Deletes all keys with one command. */
   | { readonly kind: "deleteAll" }
-  /**
-   * Asks how long a single member took from the start of its opening to its first linearizable
-   * read.
-   */
+  /** Returns a single member's time from the start of open to its first linearizable read. */
   | { readonly kind: "firstRead" }
-  /**
-   * Writes until one write succeeds, and returns the time of that. All processes on a machine use
-   * the same clock for it.
-   */
+  /** Retries a write until it succeeds and returns the time of success, on a machine-wide clock. */
   | { readonly kind: "firstWrite" }
-  /** Asks how many members vote. */
+  /** Returns the number of voters. */
   | { readonly kind: "voters" }
-  /** Asks a follower of the floor for its port. */
+  /** Returns the port of a floor follower. */
   | { readonly kind: "port" }
   | CommonOrder;
 
 export type Member = NodeProcess<Request>;
 export type Members = ProcessCluster<Request>;
 
-/** The name under which threads find the memory for the stalls. */
+/** Environment data key for the shared stall statistics. */
 export const STALLS = "stalls";
 
-/** Says how long the node's thread did not return to its event loop. */
+/** How long the node thread's event loop was blocked. */
 export interface Stalls {
   /**
-   * The longest time. Time in which the thread waited for a processor is not counted. Time in which
-   * it waited for other threads is, for example for those that help with a garbage collection.
+   * The longest stall. Excludes time spent waiting for a CPU, but includes time spent waiting for
+   * other threads, such as GC helpers.
    */
   readonly longestMs: number;
-  /** The most processor time that the thread used without returning to its event loop. */
+  /** The most CPU time used without yielding to the event loop. */
   readonly longestOfProcessorMs: number;
-  /** How long the thread waited for a processor in total. */
+  /** Total time spent waiting for a CPU. */
   readonly waitsMs: number;
 }
 
@@ -84,7 +69,7 @@ export interface Deleted {
   readonly ms: number;
 }
 
-/** The resident memory of the process, and the logical length of the data. */
+/** Resident memory of the process and logical size of the data. */
 export interface Memory {
   readonly rssBytes: number;
   readonly dataBytes: number;

@@ -1,19 +1,18 @@
-// Makes the bundles in the package.
+// Builds the package's bundles.
 //
-// The bundles of the engine's threads need no other file. So a bundler can copy them to the place
-// of an application's bundle (src/thread-files.ts). The bundles in dist/commonjs have the whole
-// package again as CommonJS. They are for programs with a require() of their own, for example Jest.
-// The require() of Node.js can load the ES modules.
+// The worker bundles are self-contained, so that a bundler can copy them next to an application's
+// bundle (src/thread-files.ts). dist/commonjs holds a CommonJS copy of the whole package for
+// programs that implement their own require(), such as Jest. Node's own require() can load the ES
+// modules.
 //
-// The compiler writes files with the same names as the threads' bundles. Each has one line that
-// loads the module from dist/. These files are used after a bare `tsc -b`, so that nobody tests old
-// code. The compiler writes them again each time, because the record of what it has written is
-// removed here.
+// The compiler emits one-line stubs, named like the worker bundles, that load the module from
+// dist/. They take over after a bare `tsc -b`, so that tests never run stale code. This script
+// deletes their build info, which forces the compiler to emit them every time.
 import { appendFileSync, mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import path from "node:path";
 
-/** The module from which the file of each thread is made. */
+/** Entry module of each worker bundle. */
 const threads = {
   worker: "dist/node/threads/worker.js",
   "disk-worker": "dist/storage/thread/disk-worker.js",
@@ -22,10 +21,10 @@ const threads = {
   "password-worker": "dist/client/auth/password-worker.js",
 };
 
-/** The bundles of these threads are rewritten for speed. */
+/** Hot threads, whose bundles are rewritten for speed. */
 const busyThreads = ["worker", "disk-worker"];
 
-/** The module from which each script of `d-engine serve` is made. */
+/** Entry module of each `d-engine serve` script. */
 const scripts = {
   program: "dist/cli/serving/serve-main.js",
   worker: threads.worker,
@@ -34,14 +33,14 @@ const scripts = {
 };
 
 /**
- * These modules stay out of the scripts, with all that only they import. A server needs them rarely
- * or never. They are loaded from dist/ with a second copy of what they import.
+ * Modules that a server rarely or never needs. They are excluded from the scripts, along with
+ * anything only they import, and are loaded from dist/ with a second copy of their dependencies.
  */
 const rareModules = ["./dist/client/opening/recover.js", "./dist/node/threads/inline-port.js", "./dist/cli/certificates/x509.js"];
-/** A script loads these at their first use. A server without TLS and without names needs none. */
+/** Imports that a script loads lazily. A server that uses neither TLS nor host names needs none. */
 const rareImports = /^(?:node:(?:child_process|dns|dns\/promises|fs\/promises|https|tls)|\.\.\/.*)$/;
 
-/** The modules that programs can import. package.json names the same ones. */
+/** Public entry points. Must match package.json. */
 const entries = {
   index: "./index.js",
   client: "./remote/index.js",
@@ -51,9 +50,9 @@ const entries = {
   testing: "./testing/index.js",
 };
 
-/** Bundles the compiled files. Returns a text with what is wrong, or undefined. */
+/** Bundles the compiled files. Returns an error message, or undefined on success. */
 export function bundle(root) {
-  // esbuild is loaded only here, because this module is read before anything is installed.
+  // Load esbuild lazily, because this module is imported before dependencies are installed.
   const { buildSync, stop } = createRequire(import.meta.url)("esbuild");
   const common = {
     absWorkingDir: root,
@@ -71,7 +70,7 @@ export function bundle(root) {
       outExtension: { ".js": ".mjs" },
       allowOverwrite: true,
       format: "esm",
-      // ws is CommonJS, and loads Node's modules with require().
+      // ws is CommonJS and loads Node's built-in modules with require().
       banner: { js: 'import { createRequire } from "node:module";\nconst require = createRequire(import.meta.url);' },
       metafile: true,
     });
@@ -82,8 +81,8 @@ export function bundle(root) {
       writeFileSync(file, tune(readFileSync(file, "utf8"), name, common, buildSync));
     }
     prepareScripts(root, common, buildSync);
-    // All entries share one bundle, because a program may open something with one entry and pass it
-    // to another. Each entry runs when it is first used.
+    // All entry points share one bundle, because an object opened through one may be passed to
+    // another. Each is evaluated on first use.
     const parts = Object.entries(entries).map(([name, file]) => `get ${name}() { return require("${file}"); }`);
     buildSync({
       ...common,
@@ -102,7 +101,7 @@ export function bundle(root) {
   } catch (error) {
     return String(error);
   } finally {
-    // The process of esbuild has 160 MB, and would stay for as long as `npm start` runs.
+    // Otherwise esbuild's 160 MB service process would live as long as `npm start` does.
     void stop();
   }
   rmSync(path.join(root, "dist/.workers.tsbuildinfo"), { force: true });
@@ -110,29 +109,29 @@ export function bundle(root) {
 }
 
 /**
- * Rewrites the bundle of a busy thread so that V8 can inline its small functions.
+ * Rewrites a hot thread's bundle so that V8 can inline its small functions.
  *
- * esbuild turns each constant of a module into a variable, which V8 must load at every use. They
- * become constants again. Each call of a private method checks the class of its object. No user gets
- * these objects, so the members become plain ones whose names begin with "$".
+ * esbuild turns module-level constants into variables, which V8 must load on every use, so they are
+ * turned back into constants. Every private method call incurs a brand check. Since these objects
+ * are never exposed to users, private members become plain ones prefixed with "$".
  */
 function tune(code, name, common, buildSync) {
-  // A class and its parent may have private members of one name, which would now be the same.
+  // Same-named private members of a class and its superclass would collide after the rewrite.
   if (/\bclass (\w+ )?extends (?!Error\b)/.test(code)) throw new Error(`${name} has a class with a parent: see tune()`);
   const contents = withConstants(code).replaceAll(/(?<=[\w)\]?]\.|^ {2}(?:static |async |get |set |\*)*)#(?=[a-zA-Z])/gm, "$");
-  // This throws if a variable was no constant, or if a private member was missed.
+  // Throws if a constant is reassigned or a private member was missed.
   buildSync({ ...common, stdin: { contents }, format: "esm", write: false });
   return contents;
 }
 
-/** Makes a constant of each variable of a module whose name is assigned to nowhere else. */
+/** Turns every module-level variable whose name is never reassigned into a constant. */
 function withConstants(code) {
   const changes = code.matchAll(/(?<!(?:var|let|const) |[.\w$])(\w+)(?: (?:[-+*/%&|^?]*|<<|>>>?)= |\+\+|--)|(?:\+\+|--)(\w+)/g);
   const changed = new Set([...changes].map(([, before, after]) => before ?? after));
   return code.replaceAll(/^var (?=(\w+) = )/gm, (all, name) => (changed.has(name) ? all : "const "));
 }
 
-/** Rewrites a script so that it loads each of `rareImports` when one of its names is first used. */
+/** Rewrites a script to load each of `rareImports` on first use. */
 function withLazyImports(code) {
   const lazy = new Map();
   return code
@@ -145,7 +144,7 @@ function withLazyImports(code) {
 }
 
 /**
- * Writes the scripts of `d-engine serve` to dist/serve, and the small files that run them
+ * Writes the `d-engine serve` scripts and their launchers to dist/serve
  * (src/cli/serving/prepared-script.ts).
  */
 function prepareScripts(root, common, buildSync) {
@@ -157,7 +156,7 @@ function prepareScripts(root, common, buildSync) {
     entryPoints: scripts,
     outdir: "dist/serve",
     format: "cjs",
-    // Every start needs pino. The other packages are loaded from their own files, when they are needed.
+    // pino is needed on every start. The other packages stay external and are loaded on demand.
     external: [...Object.keys(dependencies).filter((name) => name !== "pino"), ...rareModules],
     define: { "import.meta.url": "moduleUrl" },
     metafile: true,
@@ -169,7 +168,7 @@ function prepareScripts(root, common, buildSync) {
     const code = (busyThreads.includes(name) ? tune(lazy, name, common, buildSync) : withConstants(lazy))
       .replaceAll(/\bimport\(/g, "importModule(")
       .replaceAll(/(?<=new URL\(")\.\/([\w-]+)\.mjs/g, (all, thread) => (thread in scripts ? `./serve/${thread}.cjs` : all));
-    // This throws if a variable was no constant.
+    // Throws if a constant is reassigned.
     buildSync({
       ...common,
       bundle: false,
@@ -179,7 +178,7 @@ function prepareScripts(root, common, buildSync) {
     });
     const notices = licenses(root, metafile.outputs[`dist/serve/${name}.js`].inputs);
     const script = `(function (require, moduleUrl, importModule) {"use strict";${code}})\n${notices}`;
-    // Characters beyond ASCII would double the memory that the source takes.
+    // Non-ASCII characters would double the in-memory size of the source.
     const ascii = script.replaceAll(/[^\0-\x7F]/g, (each) => `\\u${each.charCodeAt(0).toString(16).padStart(4, "0")}`);
     writeFileSync(path.join(directory, `${name}.script`), ascii);
     const run = `require("./prepared-script.cjs").runPreparedScript(require("node:path").dirname(__dirname), "${name}");\n`;
@@ -192,8 +191,8 @@ function prepareScripts(root, common, buildSync) {
 }
 
 /**
- * Copies the declarations for CommonJS. Whether a declaration is CommonJS depends on the
- * package.json above it, so the package needs the same declarations twice.
+ * Copies the declarations for CommonJS. The nearest package.json determines a declaration file's
+ * module format, so the package needs two copies.
  */
 function copyTypes(from, to) {
   rmSync(to, { recursive: true, force: true });
@@ -208,10 +207,7 @@ function copyTypes(from, to) {
   writeFileSync(path.join(to, "package.json"), '{ "type": "commonjs" }\n');
 }
 
-/**
- * Returns the licenses of the packages that a bundle contains, as a comment. The licenses require
- * this.
- */
+/** Returns a comment with the licenses of the bundled packages, as those licenses require. */
 function licenses(root, inputs) {
   const packages = new Set(Object.keys(inputs).flatMap((input) => /^node_modules\/(?:@[^/]+\/)?[^/]+/.exec(input) ?? []));
   return [...packages]

@@ -1,16 +1,13 @@
-// Checks the imports between folders against the rules below, which ARCHITECTURE.md explains. Also
-// reports a name that two files export, and a comment that names a missing file. The linter finds
-// cycles between single files.
+// Checks cross-directory imports against the layering rules below (see ARCHITECTURE.md). Also
+// reports names exported by two files and comments that reference missing files. File-level cycles
+// are left to the linter.
 import { readFileSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { root } from "./prepare.mjs";
 
 const source = path.join(root, "src");
 
-/**
- * The other layers that each layer may import. If one path contains another, the longer one comes
- * first.
- */
+/** The layers that each layer may import. A nested path must precede its parent. */
 const layers = {
   "core/raft": "core",
   "core/kv": "core",
@@ -35,9 +32,9 @@ const layers = {
 };
 
 /**
- * The other parts of the same layer that each part of a large layer may import. The lowest part
- * comes first. "." means every file that is directly in the layer and has no line of its own. A
- * path allows one file of a part.
+ * The sibling parts that each part of a large layer may import, lowest part first. "." stands for
+ * all top-level files of the layer that have no entry of their own. A path allows a single file of
+ * a part.
  */
 const parts = {
   "core/kv": {
@@ -156,9 +153,9 @@ const parts = {
   },
 };
 
-/** Parts that may import other layers than their own layer may. Recipes also run where no node is. */
+/** Parts whose allowed imports override their layer's. Recipes must also run without a local node. */
 const narrowParts = {
-  // The protocol of connect() speaks the messages of a node, and knows no sockets.
+  // The connect() protocol uses the node's messages and is independent of sockets.
   "api/remote": "core core/raft core/kv host node client errors.ts",
   "client/recipes": "core host errors.ts",
 };
@@ -178,10 +175,7 @@ function* filesUnder(directory) {
 const isTest = (file) => file.endsWith(".test.ts") || /\/(?:test|bench)\//.test(file) || file.startsWith("end-to-end/");
 const layerOf = (file) => Object.keys(layers).find((layer) => file === layer || file.startsWith(`${layer}/`));
 
-/**
- * Returns the part of the layer to which the file belongs. Returns undefined if the layer has no
- * parts.
- */
+/** Returns the part of the layer that contains the file, or undefined if the layer has no parts. */
 function partOf(file, layer) {
   const known = parts[layer];
   if (known === undefined) return undefined;
@@ -219,8 +213,8 @@ for (const file of files) {
   for (const { target, line } of importsOf(file, text)) {
     const to = layerOf(target);
     if (isTest(file)) {
-      // A test may use the layers above its own, for example the simulator. But core/raft and
-      // core/kv must not know each other, not even in their tests.
+      // Tests may import higher layers, such as the simulator, but core/raft and core/kv must stay
+      // independent of each other even in tests.
       const areStrangers = layer.startsWith("core/") && to?.startsWith("core/") && to !== layer;
       if (areStrangers) problems.push(`src/${file}:${line}: ${layer} may not import ${target}`);
     } else if (isTest(target)) {
@@ -244,8 +238,8 @@ for (const file of files) {
       }
     }
   }
-  // The program's commands have the names that users type, such as "get" and "put". So they may be
-  // the same as other names.
+  // CLI commands are named as users type them, such as "get" and "put", so they may clash with
+  // other exports.
   if (isTest(file) || file.startsWith("cli/commands/") || file === "index.ts" || file === "raft.ts") continue;
   for (const [, name] of text.matchAll(exportPattern)) {
     const other = exporters.get(name);

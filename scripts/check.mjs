@@ -1,12 +1,12 @@
-// Runs the static checks one after another. A check prints its output only if it fails. The last
-// line is "N passed, N failed".
+// Runs the static checks sequentially, printing a check's output only if it fails. The last line is
+// "N passed, N failed".
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
 import { build, root } from "./prepare.mjs";
 
-/** Returns the command that runs the program of a development dependency. */
+/** Returns the command line for a dev dependency's executable. */
 const tool = (packagePath) => [process.execPath, path.join(root, "node_modules", packagePath)];
 
 function run([command, ...args], options = {}) {
@@ -20,8 +20,8 @@ function run([command, ...args], options = {}) {
 }
 
 /**
- * Packs the package as it would be published. Two programs check whether all entries can be
- * resolved, and whether the types are correct.
+ * Packs the package as for publishing, and checks that all entry points resolve and their types are
+ * correct.
  */
 function checkPackage() {
   const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-package-"));

@@ -1,11 +1,11 @@
 /**
- * Prints what each source file is for: its path, the first paragraph of its comment, and in
- * brackets the functions and classes that it exports and the bounds and waiting times that it sets.
+ * Prints an index of the source files: each file's path, the first paragraph of its header comment
+ * and, in brackets, its exported functions and classes and its limits and timeouts.
  *
  *   npm run files              all files
- *   npm run files -- lease     the files whose path or description has this word
+ *   npm run files -- lease     files whose path or description contains the word
  *
- * Tests are left out, because they stand beside the files that they test.
+ * Tests are omitted, since they sit next to the files that they test.
  */
 import { readFileSync, readdirSync } from "node:fs";
 import path from "node:path";

@@ -1,4 +1,4 @@
-// Installs the dependencies and compiles the sources, if that is necessary.
+// Installs dependencies and compiles the sources when necessary.
 import { spawn } from "node:child_process";
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -8,7 +8,7 @@ import { bundle } from "./bundle.mjs";
 
 export const root = path.dirname(path.dirname(fileURLToPath(import.meta.url)));
 
-/** The directories of each project: its sources, and its compiled output. */
+/** Source and output directories of each project. */
 const outputs = [
   { sources: "src", output: "dist" },
   { sources: "examples", output: "examples/dist" },
@@ -26,9 +26,8 @@ function readJson(file) {
 }
 
 /**
- * Returns true if everything in package-lock.json is installed. npm keeps its own list of what it
- * has installed. Packages for other platforms are optional, so they may be missing, but must not
- * have another version.
+ * Returns whether npm's record of installed packages matches package-lock.json. Optional packages
+ * for other platforms may be missing, but must not have a different version.
  */
 function isInstalled() {
   const wanted = readJson(path.join(root, "package-lock.json"))?.packages;
@@ -41,7 +40,10 @@ function isInstalled() {
   return Object.keys(present).every((place) => wanted[place] !== undefined);
 }
 
-/** Runs one step of the preparation, and shows its elapsed time on standard error. `work` resolves to an error text, or to undefined. */
+/**
+ * Runs one preparation step, showing its elapsed time on stderr. `work` resolves to an error
+ * message, or undefined on success.
+ */
 async function step(label, work) {
   const started = performance.now();
   const seconds = () => (performance.now() - started) / 1000;
@@ -58,7 +60,7 @@ async function step(label, work) {
   return problem === undefined;
 }
 
-/** Runs a program in the root directory. Resolves to its output if it fails, and otherwise to undefined. */
+/** Runs a command in the repository root. Resolves to its output on failure and to undefined on success. */
 function problemOf(command, args, options = {}) {
   const child = spawn(command, args, { cwd: root, stdio: ["ignore", "pipe", "pipe"], ...options });
   let output = "";
@@ -73,8 +75,8 @@ export async function install() {
   if (isInstalled()) return;
   const npm = process.env.npm_execpath;
   const [command, args] = npm === undefined ? ["npm", []] : [process.execPath, [npm]];
-  // After Ctrl-C, npm takes seconds to remove what it has installed. This process must wait for that.
-  // Otherwise the next command would install while the old npm still removes files.
+  // After Ctrl-C, npm takes seconds to roll back. Wait for it, or the next command could start
+  // installing while the old npm is still removing files.
   const keepWaiting = () => {};
   process.on("SIGINT", keepWaiting);
   const isDone = await step("Installing dependencies", () =>
@@ -99,9 +101,8 @@ export function* filesUnder(directory) {
 }
 
 /**
- * Removes the output of sources that were deleted, so that no old test runs and no old module is
- * found. If output is missing, the compiler's record of its work is removed, too. Otherwise the
- * compiler would not write the output again.
+ * Removes the output of deleted sources, so that stale tests and modules are not picked up. If any
+ * output is missing, also removes the build info to force the compiler to emit it again.
  */
 function removeStale() {
   for (const { sources, output } of outputs) {
@@ -115,7 +116,7 @@ function removeStale() {
     }
     for (const file of filesUnder(path.join(root, output))) {
       const relative = path.relative(path.join(root, output), file);
-      // The build writes these files, and a server keeps its cache there.
+      // Written by the build. The server also keeps its cache there.
       if (relative.startsWith(`serve${path.sep}`)) continue;
       const [, stem, kind] = /^(.*?)(?:\.d)?\.([cm]?)[jt]s(?:\.map)?$/.exec(relative) ?? [];
       if (stem !== undefined && !existsSync(path.join(root, sources, `${stem}.${kind}ts`))) rmSync(file, { force: true });
@@ -123,7 +124,6 @@ function removeStale() {
   }
 }
 
-/** The projects that are compiled. */
 const projects = ["tsconfig.json", "examples/tsconfig.json", "bench/tsconfig.json"];
 
 const STAMP_FILE = path.join(root, "node_modules/.cache/d-engine-build-stamp");
@@ -142,8 +142,8 @@ function buildStamp() {
 }
 
 /**
- * tsc skips a source that is older than its last build. That misses one that was saved during that
- * build, or moved into place afterwards.
+ * tsc skips sources older than its last build, which misses a file that was saved during that build
+ * or moved into place afterwards.
  */
 function hasBackdatedSource({ startedMs, endedMs }) {
   return outputs.some(({ sources, output }) =>
@@ -154,7 +154,10 @@ function hasBackdatedSource({ startedMs, endedMs }) {
   );
 }
 
-/** Compiles and bundles, unless nothing has changed. Returns whether that succeeded. Errors go to standard error. */
+/**
+ * Compiles and bundles, unless nothing has changed. Returns whether the build succeeded. Errors go
+ * to stderr.
+ */
 export async function build() {
   const last = readJson(STAMP_FILE) ?? {};
   const force = hasBackdatedSource(last) ? ["--force"] : [];
@@ -169,7 +172,7 @@ export async function build() {
   return isBuilt;
 }
 
-/** npm passes SIGTERM only to the shell of a script. Debian's shell then ends, and passes nothing on. */
+/** npm forwards SIGTERM only to the script's shell, and Debian's shell exits without forwarding it. */
 export function onNpmGone(stop) {
   if (process.env.npm_lifecycle_event === undefined) return;
   const parent = process.ppid;
@@ -180,14 +183,10 @@ export function onNpmGone(stop) {
   }, 200).unref();
 }
 
-/**
- * Runs a program in this terminal. Passes on the signals that ask it to stop. Resolves with its
- * exit code.
- */
+/** Runs a program attached to this terminal, forwarding termination signals. Resolves to its exit status. */
 export function runNode(file, args) {
   const child = spawn(process.execPath, [file, ...args], { cwd: root, stdio: "inherit" });
-  // A terminal sends SIGINT to every process of the group. If it were passed on, the program would
-  // get it twice.
+  // A terminal sends SIGINT to the whole process group, so forwarding it would deliver it twice.
   process.on("SIGINT", () => process.stdin.isTTY || child.kill("SIGINT"));
   for (const signal of ["SIGTERM", "SIGHUP"]) process.on(signal, () => child.kill(signal));
   onNpmGone(() => child.kill("SIGTERM"));

@@ -1,8 +1,7 @@
-// Runs the commands behind `npm start`, `npm test` and the other scripts. It also works in a new
-// clone: it first installs what package-lock.json names, and compiles. For each step it writes a
-// line to standard error.
+// Entry point of `npm start`, `npm test` and the other npm scripts. Works in a fresh clone: it
+// first installs from package-lock.json and compiles, logging each step to stderr.
 //
-// This is plain JavaScript without dependencies, because it runs before they are installed.
+// Plain JavaScript without dependencies, because it runs before they are installed.
 import path from "node:path";
 import { build, install, root, runNode } from "./prepare.mjs";
 import { TIERS } from "./tiers.mjs";
@@ -23,7 +22,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
   nodes [VERSION...]    the quick tests on other versions of Node.js (default 22 24 26)
 `;
 
-/** The compiled program of each command that only runs a program. */
+/** Commands that just run a compiled program. */
 const programs = {
   start: "dist/cli/main.js",
   demo: "examples/dist/demo/main.js",
@@ -47,8 +46,8 @@ async function main(command, args) {
   await install();
   if (command === "check") return (await import("./check.mjs")).check(args);
   const built = await build();
-  // If the sources do not compile, the results of tests mean little. But a program from an earlier
-  // compilation may still be useful.
+  // Test results mean little after a failed build, but a previously compiled program may still be
+  // useful.
   if (!built && command !== "start" && command !== "demo") return 1;
   if (command === "build") return 0;
   if (command === "test") return (await import("./test.mjs")).test(tiers, args.slice(1));

@@ -1,6 +1,6 @@
-// Writes src/api/schema/tables.ts, which has the tables of the .proto files in src/api/proto.
-// Codecs, JSON, reflection and handlers use these tables. With `--check` it writes nothing, and
-// fails if the file differs from the .proto files.
+// Generates src/api/schema/tables.ts from the .proto files in src/api/proto. The tables drive the
+// codecs, JSON mapping, reflection and handlers. With `--check`, writes nothing and fails if the
+// file is out of date.
 import { readFileSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import protobuf from "protobufjs";
@@ -9,11 +9,11 @@ import { root } from "./prepare.mjs";
 const protoDirectory = path.join(root, "src/api/proto");
 const target = path.join(root, "src/api/schema/tables.ts");
 
-/** An entry of a table that fits into a line of this length stands on one line. */
+/** A table entry that fits within this width is emitted on one line. */
 const LINE_MAX = 140;
 
 const types = new protobuf.Root();
-/** The files with their packages and imports. A file comes after the files that it imports. */
+/** The files with their packages and imports, in dependency order. */
 const files = new Map();
 function read(name) {
   if (files.has(name)) return;
@@ -22,14 +22,14 @@ function read(name) {
   for (const imported of imports) read(imported);
   files.set(name, { name, package: parsed.package, imports });
 }
-// Documents list the services in this order. Most readers look for those of rpc.proto.
+// This is also the order of services in the docs, and most readers want those of rpc.proto.
 for (const name of ["rpc.proto", ...readdirSync(protoDirectory).sort()]) read(name);
 types.resolveAll();
 
 const nameOf = (type) => type.fullName.slice(1);
 const quoted = (text) => JSON.stringify(text);
 
-/** A field's type in the words of messages.ts. A type that has no word there does not compile. */
+/** Returns a field's type in the notation of messages.ts. An unsupported type fails to compile. */
 function typeOf(field) {
   if (field.map) return "map";
   const isOptional = field.options?.proto3_optional === true;
@@ -41,7 +41,7 @@ function typeOf(field) {
 }
 
 function fieldRow(field) {
-  // To a parser, an optional field is the only member of a oneof.
+  // The parser represents an optional field as a synthetic single-member oneof.
   const isInOneof = field.partOf !== null && field.options?.proto3_optional !== true;
   return `${field.name}: [${field.id}, ${quoted(typeOf(field))}${isInOneof ? `, ${quoted(field.partOf.name)}` : ""}]`;
 }
@@ -53,7 +53,7 @@ function methodRow(method) {
   return `${method.name}: [${[kind, nameOf(method.resolvedRequestType), nameOf(method.resolvedResponseType)].map(quoted).join(", ")}]`;
 }
 
-/** Yields what a package or a message declares, and what the messages in it declare. */
+/** Yields the declarations of a package or message, recursively. */
 function* declaredIn(parent) {
   for (const each of parent.nestedArray) {
     if (each instanceof protobuf.Type || each instanceof protobuf.Enum || each instanceof protobuf.Service) yield each;

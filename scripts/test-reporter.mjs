@@ -1,6 +1,6 @@
-// A node:test reporter that writes one JSON line for each event, for scripts/test.mjs to read.
+// A node:test reporter that emits one JSON line per event, for scripts/test.mjs.
 
-/** Sets the events apart from anything else that a test writes to standard output. */
+/** Distinguishes events from anything else that a test writes to stdout. */
 export const MARKER = "\u001E";
 
 /** The totals that node:test appends, such as "pass 12". */
@@ -10,12 +10,12 @@ const SUMMARY_LINE = /^\w+ [\d.]+$/;
 function describe(error) {
   const inner = error?.code === "ERR_TEST_FAILURE" && error.cause !== undefined ? error.cause : error;
   const text = String(inner?.stack ?? inner);
-  // fast-check puts the failed assertion there.
+  // fast-check reports the failed assertion as the cause.
   return inner?.cause === undefined ? text : `${text}\nCaused by: ${String(inner.cause?.stack ?? inner.cause)}`;
 }
 
 export default async function* report(events) {
-  /** The top-level test around the current one. Only that can be selected by name. */
+  /** The enclosing top-level test. Only top-level tests can be selected by name. */
   let topLevel;
   for await (const { type, data } of events) {
     const { name, details, skip = data.todo } = data;
@@ -29,6 +29,6 @@ export default async function* report(events) {
       event = { kind: "failed", name, topLevel, error: describe(details.error) };
     if (event !== undefined) yield `${MARKER}${JSON.stringify(event)}\n`;
   }
-  // A process that exits in the middle of its tests never gets here.
+  // Not reached if the process exits in the middle of its tests.
   yield `${MARKER}${JSON.stringify({ kind: "finished" })}\n`;
 }

@@ -24,7 +24,10 @@ const REPORTER = new URL("test-reporter.mjs", import.meta.url).href;
 const FILES_IN_FLIGHT_MAX = 8;
 /** A failed test often leaves a server open, which keeps its process alive. */
 const SILENCE_AFTER_FAILURE_MS = 60_000;
-/** Each file in flight gets this many ports, from 10,000 up. etcd's own tests use those from 20,000. */
+/**
+ * Size of each running file's port range, allocated from 10,000 up. etcd's own tests use ports from
+ * 20,000.
+ */
 const PORTS_PER_FILE = 1_200;
 const OUTPUT_CHARACTERS_MAX = 20_000;
 const PROGRESS_LINE_MS = 20_000;
@@ -33,7 +36,7 @@ const SLOWEST_SHOWN = 5;
 const secondsSince = (startedMs) => (performance.now() - startedMs) / 1000;
 const quote = (text) => `'${text.replaceAll("'", `'\\''`)}'`;
 
-/** The status line of the running tier. A terminal redraws it; a log gets a new line now and then. */
+/** Draws the running tier's status line: in place on a terminal, otherwise as a periodic new line. */
 let drawStatus;
 
 function print(text) {
@@ -42,13 +45,13 @@ function print(text) {
   if (process.stdout.isTTY) drawStatus?.();
 }
 
-/** The functions that kill the running files and remove their temporary directories. */
+/** Callbacks that kill the running files and remove their temporary directories. */
 const cleanups = new Set();
 
 /**
- * Runs one file. Resolves to its counts, its failures, and `isCut` if the deadline has stopped it.
- * The file has its own process group and temporary directory, so nothing that it leaves behind
- * reaches another file.
+ * Runs one file. Resolves to its counts and failures, with `isCut` set if the deadline stopped it.
+ * Each file gets its own process group and temporary directory, so that its leftovers cannot affect
+ * other files.
  */
 async function runFile(file, { name, verbose, deadlineMs, environment }) {
   const result = { file, passed: 0, skipped: [], failures: [], isCut: false, seconds: 0 };
@@ -68,7 +71,7 @@ async function runFile(file, { name, verbose, deadlineMs, environment }) {
     try {
       process.kill(process.platform === "win32" ? child.pid : -child.pid, "SIGKILL");
     } catch {
-      // The group is already empty.
+      // The process group is already gone.
     }
   };
   const cleanup = () => {
@@ -104,7 +107,7 @@ async function runFile(file, { name, verbose, deadlineMs, environment }) {
   createInterface({ input: child.stdout }).on("line", (line) => {
     const at = line.indexOf(`${MARKER}{`);
     if (at === -1) capture(`${line}\n`);
-    // A line without its end was cut by kill().
+    // Skip a line truncated by kill().
     else if (line.endsWith("}")) onEvent(JSON.parse(line.slice(at + 1)));
   });
 
@@ -142,7 +145,7 @@ function countsOf(results) {
   return `${sum(({ passed }) => passed)} passed, ${sum(({ failures }) => failures.length)} failed`;
 }
 
-/** Runs the files of a tier: most of them concurrently, and then the serial ones. Prints a summary. */
+/** Runs a tier's concurrent files, then its serial ones, and prints a summary. */
 async function runTier(tier, files, options) {
   const startedMs = performance.now();
   const results = [];

@@ -1,11 +1,12 @@
-// Assigns each test file to exactly one tier, by the word before ".test.ts" in its name.
+// Assigns each test file to exactly one tier, based on the suffix before ".test.ts".
 import { existsSync, readFileSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { filesUnder, root } from "./prepare.mjs";
 
 /**
  * `filesPerCore` exceeds 1 where tests spend much of their time waiting for timers and sockets.
- * `fileMinutesMax` only ends a hang: it allows for a machine that is several times slower.
+ * `fileMinutesMax` only guards against hangs, and allows for a machine that is several times
+ * slower.
  */
 export const TIERS = {
   quick: { command: "npm test", filesPerCore: 1.5, fileMinutesMax: 5 },
@@ -14,7 +15,7 @@ export const TIERS = {
   interop: { command: "npm run test:interop", filesPerCore: 1.5, fileMinutesMax: 20 },
 };
 
-/** Returns the tier of a test file, and whether the file needs the machine to itself. */
+/** Returns a test file's tier, and whether it must run with no other file in parallel. */
 export function classify(file) {
   const [, serial, tier = "quick"] = /(?:(\.serial)?\.(integration|simulation|interop))?\.test\.[jt]s$/.exec(file);
   return { tier, isSerial: serial !== undefined };
@@ -30,7 +31,10 @@ export function testFiles(words) {
     .map((source) => ({ source, compiled: path.join(root, source.replace(/^src(.*)ts$/, "dist$1js")), ...classify(source) }));
 }
 
-/** Returns the variables that tell the interop tests where scripts/install-peers.sh has put the peers. */
+/**
+ * Returns the environment variables that point the interop tests at the peers installed by
+ * scripts/install-peers.sh.
+ */
 export function peerEnvironment() {
   const cache = path.join(root, ".peers");
   const files = existsSync(cache) ? readdirSync(cache).map((peer) => path.join(cache, peer, "env")) : [];

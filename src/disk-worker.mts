@@ -1,4 +1,2 @@
-/**
- * A disk's thread starts with this file. The build puts a file in its place that needs no other.
- */
+/** The entry point of a disk thread. The build replaces it with a self-contained bundle. */
 import "./storage/thread/disk-worker.ts";

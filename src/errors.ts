@@ -1,12 +1,12 @@
 /**
- * The only error class, and its codes. Each error also tells whether the write may have happened.
- * Errors are sent to other threads as plain objects (`toWire`), and built again there.
- * docs/errors.md lists causes and cures.
+ * The single error class and its codes. Every error reports whether the write may have been
+ * applied. Errors cross threads as plain objects (`toWire`) and are rebuilt on arrival. See
+ * docs/errors.md for causes and remedies.
  */
 
-/** Gives the type of `details` for each code. */
+/** Maps each code to the type of its `details`. */
 export interface ErrorDetails {
-  /** The call can never work as it is. */
+  /** The call can never succeed as written. */
   INVALID_ARGUMENT: { readonly argument: string; readonly reason: string };
   UNAVAILABLE: {
     readonly reason: "noLeader" | "noQuorum" | "noEndpoint" | "starting" | "failed" | "removed" | "corrupt";
@@ -19,7 +19,7 @@ export interface ErrorDetails {
   };
   ABORTED: { readonly reason: unknown };
   CLOSED: Record<never, never>;
-  /** The call was refused at once, and nothing was done. */
+  /** The call was rejected immediately and had no effect. */
   OVERLOADED: {
     readonly limit: string;
     readonly max: number;
@@ -27,7 +27,7 @@ export interface ErrorDetails {
     readonly user?: string;
     readonly prefix?: string;
   };
-  /** `user` or `prefix` is there, in both codes, if the call has met the limit of a user or a prefix. */
+  /** For both codes, `user` or `prefix` is set if the call hit a per-user or per-prefix limit. */
   NO_SPACE: {
     readonly of: "quota" | "disk" | "keys";
     readonly used: number;
@@ -42,40 +42,40 @@ export interface ErrorDetails {
   NOT_FOUND: { readonly what: "key" | "lease" | "member" | "user" | "role" | "permission"; readonly id: string };
   ALREADY_EXISTS: { readonly what: "lease" | "member" | "user" | "role"; readonly id: string };
   /**
-   * The cluster does not do this now, for example because it would lose its majority, or because a
+   * The cluster cannot do this in its current state, for example because it would lose quorum or a
    * learner has not caught up.
    */
   REFUSED: { readonly reason: string };
   LOST: { readonly what: "lease" | "lock" | "leadership"; readonly name: string; readonly token?: number };
   UNAUTHENTICATED: { readonly reason: string };
   PERMISSION_DENIED: { readonly access: "read" | "write" | "admin"; readonly target?: string };
-  /** Another process uses the data directory or the port. */
+  /** The data directory or port is in use by another process. */
   IN_USE: { readonly what: "dataDir" | "port"; readonly at: string; readonly pid?: number };
   /**
-   * The data belong to another cluster or member, or have a newer format. Or two versions cannot
-   * work together.
+   * The data belongs to another cluster or member or has a newer format, or two versions cannot
+   * interoperate.
    */
   INCOMPATIBLE: { readonly what: string; readonly found: string; readonly supported: string };
   UNSUPPORTED: { readonly feature: string; readonly server: string };
-  /** A value is no counter, or does not fit the schema of its collection. */
+  /** A value is not a counter, or does not match the schema of its collection. */
   INVALID_VALUE: { readonly key: string; readonly issues: readonly ValueIssue[] };
-  /** An invariant is broken. The node has stopped, and the process goes on. Please report it. */
+  /** An invariant was violated. The node has stopped but the process keeps running. Please report it. */
   INTERNAL: { readonly invariant: string };
 }
 
-/** One thing that is wrong with a value. It has the shape of an issue of Standard Schema. */
+/** One validation problem with a value, in the shape of a Standard Schema issue. */
 export interface ValueIssue {
   readonly message: string;
-  /** Leads from the document to the part that is wrong, for example `["address", "zip"]`. */
+  /** Path from the document root to the invalid part, for example `["address", "zip"]`. */
   readonly path?: readonly PropertyKey[] | undefined;
 }
 
 export type ErrorCode = keyof ErrorDetails;
 
-/** The type of `details` follows from the code, for example in `switch (error.code)`. */
+/** A union discriminated by code, so that `switch (error.code)` narrows the type of `details`. */
 export type AnyEngineError = { [C in ErrorCode]: EngineError<C> }[ErrorCode];
 
-/** An error as plain data, in which form it is sent to another thread. */
+/** An error as plain data, for sending to another thread. */
 export interface WireError {
   readonly code: ErrorCode;
   readonly message: string;
@@ -90,8 +90,8 @@ export class EngineError<C extends ErrorCode = ErrorCode> extends Error {
   override readonly name: "EngineError" | "AbortError" | "TimeoutError";
   readonly code: C;
   /**
-   * If this is false, nothing was changed and nothing will be. It is always false for reads. If it
-   * is true, the write may have happened.
+   * If true, the write may have been applied. If false, it was not and never will be. Always false
+   * for reads.
    */
   readonly mayHaveApplied: boolean;
   readonly details: ErrorDetails[C];
@@ -111,9 +111,9 @@ export class EngineError<C extends ErrorCode = ErrorCode> extends Error {
   }
 
   /**
-   * Tells whether the same call may succeed later, and repeating it cannot do anything twice. That
-   * is so for UNAVAILABLE, TIMEOUT and OVERLOADED, unless the write may have happened, the node
-   * has stopped for good, or the call asks for more than one answer can hold.
+   * Whether the same call may succeed later and can be retried without being applied twice. True
+   * for UNAVAILABLE, TIMEOUT and OVERLOADED, unless the write may have been applied, the node has
+   * stopped permanently, or the call asks for more than one response can hold.
    */
   get isRetryable(): boolean {
     const error = this as AnyEngineError;
@@ -122,7 +122,7 @@ export class EngineError<C extends ErrorCode = ErrorCode> extends Error {
     return error.code === "OVERLOADED" ? error.details.retryAfterMs > 0 : error.code === "TIMEOUT";
   }
 
-  /** Also recognizes the errors of another copy of the package. */
+  /** Also recognizes errors from another copy of the package. */
   static is(error: unknown): error is AnyEngineError;
   static is<C extends ErrorCode>(error: unknown, code: C): error is EngineError<C>;
   static is(error: unknown, code?: ErrorCode): boolean {
@@ -141,14 +141,14 @@ export function fromWire(wire: WireError): EngineError {
   });
 }
 
-/** Returns what was thrown as an EngineError. Anything else is a bug, and becomes INTERNAL. */
+/** Converts a thrown value to an EngineError. Any other type of error is a bug and becomes INTERNAL. */
 export function asEngineError(error: unknown): EngineError {
   return EngineError.is(error)
     ? error
     : new EngineError("INTERNAL", `stopped by a bug: ${String(error)}`, { invariant: String(error) }, { cause: error });
 }
 
-/** Makes the error of a write for which there is no space. Nothing was changed. */
+/** Creates the error for a write that was rejected, without effect, for lack of space. */
 export function noSpace(of: "quota" | "disk" | "keys", used: number, max: number): EngineError<"NO_SPACE"> {
   const what = of === "keys" ? "keys, of at most" : "bytes of data and history, of at most";
   const message =
@@ -166,7 +166,7 @@ export function invalidArgument(argument: string, reason: string): EngineError<"
   return new EngineError("INVALID_ARGUMENT", `${argument}: ${reason}`, { argument, reason });
 }
 
-/** `key` is empty if it is not known. The message tells the first three issues. */
+/** `key` is empty if unknown. The message lists the first three issues. */
 export function invalidValue(key: string, issues: readonly ValueIssue[]): EngineError<"INVALID_VALUE"> {
   const told = issues
     .slice(0, 3)
@@ -177,16 +177,14 @@ export function invalidValue(key: string, issues: readonly ValueIssue[]): Engine
   });
 }
 
-/**
- * Throws INTERNAL if an invariant is broken, which is a bug. This stops the node, not the process.
- */
+/** Throws INTERNAL if an invariant is violated. Such a bug stops the node but not the process. */
 export function assertInvariant(holds: boolean, invariant: string): asserts holds {
   if (!holds) throw new EngineError("INTERNAL", `broken invariant: ${invariant}`, { invariant });
 }
 
 /**
- * Some calls have several steps, and give each step the time that is left. If a step ends with
- * TIMEOUT, this returns an error that names the limit of the whole call.
+ * Rewrites a step's TIMEOUT error to name the timeout of the whole call. For multi-step calls,
+ * which give each step the remaining time.
  */
 export function namingLimit(error: unknown, timeoutMs: number): unknown {
   if (!EngineError.is(error, "TIMEOUT") || error.details.timeoutMs === timeoutMs) return error;
@@ -195,7 +193,7 @@ export function namingLimit(error: unknown, timeoutMs: number): unknown {
   return new EngineError("TIMEOUT", message, { ...details, timeoutMs }, { mayHaveApplied, cause });
 }
 
-/** Returns the message of whatever was thrown. */
+/** Returns the message of any thrown value. */
 export function messageOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error);
 }

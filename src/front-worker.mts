@@ -1,5 +1,2 @@
-/**
- * The thread of a server's front end starts with this file. The build puts a file in its place
- * that needs no other.
- */
+/** Entry point of a server thread. The build replaces it with a self-contained bundle. */
 import "./server/threads/front-worker.ts";

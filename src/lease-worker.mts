@@ -1,2 +1,5 @@
-/** The thread that renews a remote client's leases runs this. The build makes it a file that needs no other. */
+/**
+ * Entry point of the thread that renews a remote client's leases. The build makes it a
+ * self-contained bundle.
+ */
 import "./remote/lease-worker.ts";

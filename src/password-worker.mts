@@ -1,2 +1,2 @@
-/** A thread that hashes passwords runs this. The build makes it a file that needs no other. */
+/** Entry point of a password-hashing thread. The build makes it a self-contained bundle. */
 import "./client/auth/password-worker.ts";

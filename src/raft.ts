@@ -1,6 +1,6 @@
 /**
- * The entry point `d-engine/raft`. It runs a user's own replicated state machine, with the same
- * log, links and node as the key-value engine.
+ * The `d-engine/raft` entry point, which replicates a custom state machine using the same log,
+ * transport and node as the key-value engine.
  */
 import { openRaftNode } from "./client/opening/open-raft-node.ts";
 import type { RaftNode as RaftNodeInterface, RaftNodeOptions } from "./client/raft-node.ts";

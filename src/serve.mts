@@ -1,5 +1,2 @@
-/**
- * `d-engine serve` starts with this file. The build puts a file in its place that runs a prepared
- * script.
- */
+/** Entry point of `d-engine serve`. The build replaces this file with one that runs a prepared script. */
 import "./cli/serving/serve-main.ts";

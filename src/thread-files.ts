@@ -1,12 +1,12 @@
 /**
- * Finds the files that the package's own threads run: the node, its disk, a server's front ends,
- * the renewals of a remote client, and the hashing of passwords. The build makes files that need no
- * others. So they can be copied to an application's bundle.
+ * Locates the entry files of the package's worker threads: the node, its disk, server threads, a
+ * remote client's lease renewals, and password hashing. The build makes them self-contained, so
+ * that they can be copied next to an application's bundle.
  *
- * Each file is named by a literal `new URL("./NAME", import.meta.url)`. By that, Webpack and
- * Next.js notice the file and copy it. `output: "standalone"` of Next.js does so too, but not if
- * the literal is inside an arrow function. Other bundlers do not change the names. Then the files
- * are expected beside the bundle.
+ * Each file is referenced by a literal `new URL("./NAME", import.meta.url)`, which lets Webpack and
+ * Next.js detect and copy it. Next.js's `output: "standalone"` does so too, unless the literal is
+ * inside an arrow function. Other bundlers leave the names unchanged, in which case the files are
+ * expected next to the bundle.
  */
 import { existsSync } from "node:fs";
 import { fileURLToPath, pathToFileURL } from "node:url";
@@ -54,24 +54,24 @@ export function passwordThreadFile(): URL {
 }
 
 /**
- * Throws if a bundler has replaced the literal. For example, Next.js with webpack makes it a path
- * of the web site.
+ * Throws if a bundler has replaced the literal. For example, Next.js with webpack turns it into a
+ * website path.
  */
 function absolute(literal: URL): URL {
   return new URL(String(literal));
 }
 
-/** Is used in CommonJS bundles. There `import.meta` is empty, so the literal throws. */
+/** Fallback for CommonJS bundles, where `import.meta` is empty and the literal throws. */
 function besideBundle(name: string): URL {
   return new URL(name, pathToFileURL(typeof __filename === "string" ? __filename : "./"));
 }
 
-/** Tells whether the file exists. For other URLs, that is only known when the thread starts. */
+/** Returns whether the file exists. For non-file URLs, that is unknown until the thread starts. */
 export function hasThreadFile(file: URL): boolean {
   return file.protocol !== "file:" || existsSync(file);
 }
 
-/** Throws INVALID_ARGUMENT if a thread's file is missing. The error says what to do. */
+/** Throws INVALID_ARGUMENT, with instructions, if a thread's file is missing. */
 export function checkThreadFile(file: URL, option: "workerUrl" | "thread" | "password" = "workerUrl"): void {
   if (hasThreadFile(file)) return;
   throw invalidArgument(
@@ -83,8 +83,8 @@ export function checkThreadFile(file: URL, option: "workerUrl" | "thread" | "pas
 }
 
 /**
- * Is called in a thread, with the version of the package that has started it. Throws
- * INVALID_ARGUMENT if the versions differ, because the two would misunderstand each other.
+ * Called in a thread with the version of the package that started it. Throws INVALID_ARGUMENT if
+ * the versions differ, because the two would be incompatible.
  */
 export function checkThreadVersion(version: string): void {
   if (version === VERSION) return;

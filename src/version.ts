@@ -1,5 +1,5 @@
 /**
- * The version of the package. package.json has it too, but that file is missing in a bundle. A test
- * compares the two.
+ * The package version. Duplicated from package.json, which is missing in a bundle. A test checks
+ * that they match.
  */
 export const VERSION = "0.2.0";

@@ -1,4 +1,2 @@
-/**
- * A node's thread starts with this file. The build puts a file in its place that needs no other.
- */
+/** Entry point of a node's thread. The build replaces this file with a self-contained one. */
 import "./node/threads/worker.ts";

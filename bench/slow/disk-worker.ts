@@ -1,6 +1,6 @@
 /**
- * Runs the engine's own disk worker on a slow disk: every sync takes 2 ms longer. This affects only
- * this thread, because each thread has its own `node:fs`.
+ * Runs the regular disk worker on a simulated slow disk that adds 2 ms to every sync. The patch
+ * affects only this thread, since each thread has its own `node:fs`.
  */
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";

@@ -1,4 +1,2 @@
-/**
- * Runs the engine's own worker. It finds the slow disk worker, because that is in the same folder.
- */
+/** Runs the regular worker, which picks up the slow disk worker from this directory. */
 import "d-engine/worker";

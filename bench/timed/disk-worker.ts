@@ -1,2 +1,2 @@
-/** Runs the engine's own disk worker. The timed worker finds it in the same folder. */
+/** Runs the regular disk worker. The timed worker looks for it in this directory. */
 import "d-engine/disk-worker";

@@ -1,21 +1,21 @@
 /**
- * Runs the engine's own worker, and measures the turns of its event loop. It measures how long each
- * turn takes, garbage collections included, and how long the thread waits for a processor that
- * other threads use. The results go to memory that is shared with the caller's thread (stalls.ts).
+ * Runs the regular worker with event-loop instrumentation. Records the duration of each iteration,
+ * including GC pauses, and the time the thread spends waiting for a CPU. Results go to memory
+ * shared with the caller's thread (stalls.ts).
  */
 import { openSync, readSync } from "node:fs";
 import { getEnvironmentData } from "node:worker_threads";
 import { STALLS } from "../work.ts";
 
-/** The event loop is checked at this interval. */
+/** Event-loop sampling interval. */
 const INTERVAL_MS = 1;
 
 const text = Buffer.alloc(128);
 const schedule = process.platform === "linux" ? openSync("/proc/thread-self/schedstat", "r") : -1;
 
 /**
- * Returns how long this thread has used a processor, and how long it has waited for one, since it
- * started. Both are 0 if the system does not say.
+ * Returns this thread's cumulative CPU time and run-queue wait time, or zeros if the OS does not
+ * report them.
  */
 function processorMs(): { readonly had: number; readonly waited: number } {
   if (schedule < 0) return { had: 0, waited: 0 };

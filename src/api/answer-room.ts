@@ -1,25 +1,24 @@
 /**
- * The memory for data that is read for clients. A small answer never waits. An answer that is too
- * long for that, and that cannot be sent in pieces, is read again when no other long answer is
- * being read.
+ * The memory budget for read responses. Small responses never wait. A response that exceeds its
+ * initial allowance and cannot be streamed is read again, serialized with other large responses.
  *
- * The same memory is used for the first pages of ranges. With a larger first page, more answers are
- * read only once. The rest of a range is read page by page, as fast as the client takes it. So a
- * single range may have a large first page, and many ranges at a time have small ones. When memory
- * is short, first pages are dropped and read again.
+ * The first page of each range draws on the same budget; a larger first page lets more responses be
+ * read only once. The rest of a range is read page by page, under backpressure from the client. A
+ * lone range can therefore get a large first page, while many concurrent ranges get small ones.
+ * Under memory pressure, first pages are dropped and read again.
  */
 import { EngineError } from "../errors.ts";
 import { FewAtATime } from "./few-at-a-time.ts";
 
-/** A first page may use this part of the free memory. */
+/** A first page may use up to 1/SHARE of the free budget. */
 const SHARE = 8;
-/** A first page may always have this size, because such small answers do not exhaust the memory. */
+/** Minimum allowance for a first page. Responses this small cannot exhaust memory. */
 const PAGE_BYTES_MIN = 65_536;
 
-/** The size of an answer in one piece at the first try. */
+/** Initial allowance for a response that cannot be streamed. */
 const WHOLE_BYTES = 262_144;
 
-/** The memory of one front end. */
+/** The response budget of one server thread. */
 export class AnswerRoom {
   #leftBytes: number;
   readonly #alone = new FewAtATime(1);
@@ -29,8 +28,8 @@ export class AnswerRoom {
   }
 
   /**
-   * Reserves memory for a first page, and returns its size, which is at most `wantedBytes`. give()
-   * must be called with it.
+   * Reserves up to `wantedBytes` for a first page and returns the amount, which must be released
+   * with give().
    */
   take(wantedBytes: number): number {
     const bytes = Math.min(wantedBytes, Math.max(PAGE_BYTES_MIN, Math.floor(this.#leftBytes / SHARE)));
@@ -39,8 +38,8 @@ export class AnswerRoom {
   }
 
   /**
-   * Tells whether a page of this size may stay in memory after it was read. If it may, the bytes
-   * are reserved until give() is called with them.
+   * Returns whether a page of this size may stay in memory after being read. If so, its bytes are
+   * reserved until released with give().
    */
   keep(bytes: number): boolean {
     if (bytes > this.#leftBytes / 2) return false;
@@ -53,9 +52,8 @@ export class AnswerRoom {
   }
 
   /**
-   * Reads an answer that comes in one piece. `read` must reject if the answer is longer than the
-   * given number of bytes. Then it is called again with `bytesMax`, when no other long answer is
-   * being read.
+   * Reads a response that cannot be streamed. `read` must reject if the response exceeds the given
+   * limit, in which case it is retried with `bytesMax` once no other large response is being read.
    */
   async whole<T>(bytesMax: number, read: (bytesMax: number) => Promise<T>): Promise<T> {
     const bytes = this.take(Math.min(bytesMax, WHOLE_BYTES));

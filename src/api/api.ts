@@ -1,4 +1,4 @@
-/** All services for one backend, as methods that a gRPC server or a JSON gateway can call. */
+/** Assembles all services of a backend into methods for the gRPC server and the JSON gateway. */
 import type { Backend } from "./backend.ts";
 import { servedMethods, type ServedMethod, type ServiceHandlers } from "./handlers.ts";
 import { ServiceContext } from "./service-context.ts";
@@ -26,19 +26,19 @@ export interface Api {
   readonly methods: readonly ServedMethod[];
   readonly logins: Logins;
   /**
-   * Ends the calls that may wait for ever, such as watches, locks and health checks. Their clients
-   * then turn to another member.
+   * Terminates calls that may block indefinitely, such as watches, locks and health checks, so that
+   * their clients fail over to another member.
    */
   stop(): void;
 }
 
-/** Etcd has the same default. */
+/** Same default as etcd. */
 const WATCH_PROGRESS_MS = 600_000;
 
 /**
- * Creates all services. `clientUrls` returns the URLs at which clients reach this member, for
- * MemberList. `watchProgressMs` is how long a watch may get nothing until it is told its progress,
- * if it has asked for such notices. Default: ten minutes. `messageBytesMax` bounds a request.
+ * Creates all services. `clientUrls` returns this member's advertised client URLs, for MemberList.
+ * `watchProgressMs` is the idle time after which a watch that requested progress notifications gets
+ * one (default: ten minutes). `messageBytesMax` limits the request size.
  */
 export function createApi(
   backend: Backend,
@@ -49,7 +49,7 @@ export function createApi(
 ): Api {
   const context = new ServiceContext(backend, clientUrls, watchProgressMs);
   const { gate } = backend.internals;
-  gate.open().catch(() => {}); // The first call asks again, and gets the error.
+  gate.open().catch(() => {}); // The first call retries and surfaces the error.
   const served = <Service extends ServiceName>(
     service: Service,
     handlers: ServiceHandlers<Service>,
@@ -76,7 +76,7 @@ export function createApi(
     ...served("v3electionpb.Election", electionService(context)),
     ...served("grpc.health.v1.Health", healthService(context)),
     ...served("grpc.reflection.v1.ServerReflection", reflectionService()),
-    // Older tools ask for the same messages under this name.
+    // Older tools use the same messages under this service name.
     ...served("grpc.reflection.v1.ServerReflection", reflectionService(), "grpc.reflection.v1alpha.ServerReflection"),
     ...served("d_engine.client.RaftClientService", raftClientService(context)),
     ...served("d_engine.server.cluster.ClusterManagementService", clusterManagementService(context)),

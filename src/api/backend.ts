@@ -1,7 +1,7 @@
 /**
- * Gives the services what they need of an embedded engine: packed commands, packed answers, and the
- * state of the node. Packed commands are added to the batch of the engine's tick, and packed
- * answers are returned unchanged.
+ * The services' interface to an embedded engine: packed commands, packed results and node state.
+ * Commands join the engine's batch for the current event-loop tick, and results are returned still
+ * packed.
  */
 import type { CommandBatch } from "../core/kv/commands/command.ts";
 import type { RangeRequest } from "../core/kv/commands/range-request.ts";
@@ -36,37 +36,35 @@ import { quotaOf } from "../core/kv/accounts/user-quota.ts";
 import { auditDenial } from "../client/auth/audited-calls.ts";
 import { LocalMaintenance } from "../client/cluster/maintenance.ts";
 
-/**
- * How long the server itself waits for its cluster, in milliseconds. It is etcd's 5 seconds and two
- * election timeouts.
- */
+/** Server-side request timeout, in milliseconds. As in etcd, 5 seconds plus two election timeouts. */
 export const REQUEST_TIMEOUT_MS = 7_000;
 
 /**
- * The events of one revision, in the packed form of core/kv/watches/event.ts. If the revision is
- * too large for one message, `more` says that it continues in the next.
+ * The events of one revision, packed as in core/kv/watches/event.ts. If the revision is too large
+ * for one message, `more` indicates that it continues in the next.
  */
 export type PackedEvents = Pick<FeedEntry["watched"], "revision" | "bytes" | "count" | "more">;
 
-/** Gets what a watch is sent. */
+/** Receives a watch's notifications. */
 export interface WatchSink {
-  /** Says that every event after `revision` will follow. */
+  /** Every event after `revision` will follow. */
   onRegistered(revision: number): void;
   onEvents(events: PackedEvents): void;
-  /** Says that there are no other events up to this revision. */
+  /** All events up to this revision have been delivered. */
   onProgress(revision: number): void;
-  /** Says that the watch has ended because the history that it needs is gone. */
+  /** The watch has ended because the history that it needs was compacted. */
   onCompacted(compactRevision: number): void;
-  /** Says that the watch has ended because the engine was closed or has failed. */
+  /** The watch has ended because the engine was closed or has failed. */
   onEnd(error: unknown): void;
 }
 
-/** The events that a client's watch wants. */
+/** Selects the events of a client's watch. */
 export type EventOrder = Omit<WatchOrder, "initial" | "onGap">;
 
 /**
- * Returns the backend of an engine. `frontEnds` is the number of front ends that share the memory.
- * Throws UNSUPPORTED if `engine` is not an embedded engine of this copy of the package.
+ * Creates the backend for an engine. `frontEnds` is the number of server threads that share the
+ * memory budget. Throws UNSUPPORTED unless `engine` is an embedded engine from this copy of the
+ * package.
  */
 export function engineBackend(engine: Engine, frontEnds = 1): Backend {
   const internals = internalsOf(engine);
@@ -79,24 +77,22 @@ export function engineBackend(engine: Engine, frontEnds = 1): Backend {
   return new Backend(engine, internals, memoryBounds(usableMemory() / frontEnds));
 }
 
-/** One engine, for all services of a server. */
+/** Wraps one engine for all services of a server. */
 export class Backend {
-  /** Says whether links between members use TLS. */
+  /** Whether peer connections use TLS. */
   readonly isLinkSecure: boolean;
   /** The watches of this thread. */
   readonly watches: LocalWatches;
-  /**
-   * The largest number of comparisons of a transaction, and of operations in each of its branches.
-   */
+  /** Maximum number of comparisons in a transaction, and of operations in each branch. */
   readonly txnOpsMax: number;
-  /** The memory for events, for all watches together. */
+  /** Event memory budget, shared by all watches. */
   readonly watchesBytesMax: number;
-  /** The engine itself, for calls that need no packed form. It may do everything: see clientOf(). */
+  /** The engine itself, for calls that need no packed form. It has full permissions; see clientOf(). */
   readonly client: Engine;
   readonly node: BackendNode;
   readonly clock: Clock;
   readonly random: Random = createNodeRandom();
-  /** Hears of each call of a valid user while auth is on. The server sets it. */
+  /** Called for each call by a valid user while auth is enabled. Set by the server. */
   onUserCall: (peer: CallPeer) => void = () => {};
   readonly waitingRequests: WaitingRequests;
   readonly #internals: EngineInternals;
@@ -121,14 +117,14 @@ export class Backend {
   }
 
   /**
-   * The id of this member, in 16 hex digits. It may change until the member has a cluster, because a
-   * member that has lost its disk gets another id.
+   * This member's ID, as 16 hex digits. It may change until the member has joined a cluster,
+   * because a member that has lost its disk gets a new ID.
    */
   get memberId(): string {
     return this.client.memberId;
   }
 
-  /** The parts of the engine, for the service whose calls are packed already. */
+  /** Engine internals, for the service whose calls arrive already packed. */
   get internals(): EngineInternals {
     return this.#internals;
   }
@@ -137,51 +133,51 @@ export class Backend {
     return this.client.clusterId;
   }
 
-  /** The newest revision that this node has applied. */
+  /** The latest revision applied on this node. */
   revision(): number {
     return this.#internals.reads.revision();
   }
 
-  /** Returns a client whose calls are judged as the caller's. It must not be closed. */
+  /** Returns a client whose calls are authorized as `caller`. It must not be closed. */
   clientOf(caller: Caller): Client {
     let client = this.#clients.get(caller);
     if (client === undefined) this.#clients.set(caller, (client = createUserClient(this.client, caller)));
     return client;
   }
 
-  /** Returns the context in which calls and watches are judged as the caller's. */
+  /** Returns a context whose calls and watches are authorized as `caller`. */
   contextOf(caller: Caller): EngineContext<UserCalls> {
     const { context, gate } = this.#internals;
     return userContext(context, gate, caller);
   }
 
   /**
-   * Returns the batch of this tick. Pack one command into it, and then call wrote(). Throws the errors
-   * with which calls reject. An urgent command does not wait for others.
+   * Returns the batch for the current event-loop tick. Pack one command into it, then call wrote().
+   * Throws the errors that a call would reject with. An urgent command skips the batching delay.
    */
   writes(isUrgent = false): CommandBatch {
     return this.#internals.context.calls.writes(REQUEST_TIMEOUT_MS, isUrgent);
   }
 
-  /** `waiter` gets the command's result. `caller` is undefined only if the server itself cleans up. */
+  /** Registers `waiter` for the command's result. `caller` is undefined only for the server's own cleanup. */
   wrote(waiter: WriteWaiter, caller: Caller | undefined): void {
     this.#internals.context.calls.wrote(waiter, caller);
   }
 
-  /** Reads one key, together with the other reads of this tick. */
+  /** Reads one key, batched with the other reads of this event-loop tick. */
   read(key: Uint8Array, consistency: Consistency, waiter: ReadWaiter): void {
     this.#internals.context.calls.read(key, { consistency, minRevision: 0, timeoutMs: REQUEST_TIMEOUT_MS }, waiter);
   }
 
   /**
-   * Reads one key from the memory of this thread, as of `revision`, which revision() has just
-   * returned. "retry" means that the node must be asked.
+   * Reads one key from memory on this thread, as of `revision`, which must have just come from
+   * revision(). Returns "retry" if the read must go to the node.
    */
   peek(key: Uint8Array, consistency: Consistency, revision: number): Omit<UnpackedKv, "key" | "next"> | undefined | "retry" {
     const { reads, gate } = this.#internals;
     const found = reads.peek(key, consistency);
     if (found === "retry" || reads.revision() !== revision) return "retry";
-    // The memory may be ahead of this thread's copy of the accounts, by which the call was judged.
+    // The data may be ahead of this thread's auth cache, which authorized the call.
     return reads.accountsVersion() === gate.accounts.version ? found : "retry";
   }
 
@@ -224,15 +220,15 @@ export class Backend {
     try {
       return await RangePages.open(request, source, bytesMax);
     } finally {
-      // A whole answer is sent now, and its bytes are counted there.
+      // A single-page response is sent right away, and the sender accounts for its bytes.
       answers.give(bytesMax);
     }
   }
 
   /**
-   * Runs a transaction that only reads, without the log. Resolves with one packed result
-   * (core/kv/results/result.ts). `pack` returns the bytes of the transaction, which then belong to
-   * the node. If the answer is long, `pack` is called again.
+   * Runs a read-only transaction, bypassing the log. Resolves to one packed result
+   * (core/kv/results/result.ts). `pack` returns the encoded transaction, whose ownership passes to
+   * the node. It is called a second time if the response is large.
    */
   readTxn(pack: () => Uint8Array, consistency: Consistency): Promise<Uint8Array> {
     const { calls } = this.#internals.context;
@@ -242,7 +238,10 @@ export class Backend {
     });
   }
 
-  /** Opens a watch whose sink takes one message of the node after another. Without `caller` it is not judged. */
+  /**
+   * Opens a watch whose sink consumes the node's messages one at a time. Authorization is skipped
+   * if `caller` is omitted.
+   */
   watch(order: EventOrder, sink: WatchSink, caller?: Caller): BackendWatch {
     const watch = new BackendWatch(this.watches, order, sink, caller && this.contextOf(caller).calls);
     watch.open();
@@ -254,12 +253,12 @@ export class Backend {
     auditDenial(this.#internals.context.audit, { caller: { ...ANONYMOUS, address }, operation: "Request", needs: [] }, error);
   }
 
-  /** Resolves with a status that names no user and no prefix. */
+  /** Resolves to the status, without any user names or prefixes. */
   status(): Promise<Status> {
     return new LocalMaintenance(this.#internals.context, this.#internals.status).readStatus({});
   }
 
-  /** Returns the ids of all leases, in the order in which they expire. */
+  /** Returns the IDs of all leases, in expiry order. */
   leases(): Promise<LeaseIds> {
     return this.#internals.context.calls.leases(REQUEST_TIMEOUT_MS).reply;
   }
@@ -269,7 +268,7 @@ export class Backend {
   }
 }
 
-/** A watch whose sink takes one message of the node after another. */
+/** A watch whose sink consumes the node's messages one at a time. */
 export class BackendWatch implements WatchReader {
   readonly gathers = false;
   readonly #member: FeedMember;
@@ -282,18 +281,18 @@ export class BackendWatch implements WatchReader {
     this.#member = new FeedMember(watches, { ...order, initial: false, onGap: "throw" }, this, rights);
   }
 
-  /** Opens the watch. Call it once. */
+  /** Must be called only once. */
   open(): void {
     this.#member.open();
   }
 
-  /** Says that the sink has used the events. No further ones come before this call. */
+  /** Signals that the sink has consumed the events. No more are delivered until then. */
   taken(): void {
     this.#isTaken = true;
     if (!this.#isTelling) this.#member.wake();
   }
 
-  /** Ends the watch. Nothing is sent afterwards. */
+  /** Cancels the watch. Nothing is delivered afterwards. */
   close(): void {
     this.#member.close();
   }
@@ -310,7 +309,7 @@ export class BackendWatch implements WatchReader {
     const entry = this.#member.unrepeated(feed.entry(at));
     if (entry === undefined) return at + 1;
     this.#isTaken = false;
-    // The sink may call taken() at once.
+    // The sink may call taken() synchronously.
     this.#isTelling = true;
     this.#sink.onEvents(entry.watched);
     this.#isTelling = false;
@@ -331,10 +330,7 @@ export class BackendWatch implements WatchReader {
   }
 }
 
-/**
- * The state of the node, as it was told last. Each value is read only when it is needed, because
- * most callers need only one.
- */
+/** The node's last reported state. Values are read lazily, because most callers need only one. */
 class BackendNode {
   readonly #engine: Engine;
   readonly #internals: EngineInternals;
@@ -354,7 +350,7 @@ class BackendNode {
     return unreachableMembers.filter((id) => members.members.some((member) => member.id === id));
   }
 
-  /** The leader's id, which has 16 hex digits. Undefined if no leader is known. */
+  /** The leader's ID as 16 hex digits, or undefined if no leader is known. */
   get leader(): string | undefined {
     return this.#internals.status.node.leader;
   }
@@ -363,7 +359,7 @@ class BackendNode {
     return this.#internals.status.node.role;
   }
 
-  /** Whether the state is at least as new as any that this member served before it started. */
+  /** Whether the state is at least as new as any that this member served before it restarted. */
   get hasCaughtUp(): boolean {
     return this.#internals.status.node.hasCaughtUp === true;
   }
@@ -372,37 +368,34 @@ class BackendNode {
     return this.#internals.status.members.value;
   }
 
-  /** The reasons why the node cannot answer linearizable calls, and whom it cannot reach. */
+  /** Why the node cannot serve linearizable requests, and which peers are unreachable. */
   get reasons(): readonly string[] {
     return this.#engine.health().reasons;
   }
 
-  /** Tells whether the node runs: it has not failed, and was not closed. */
+  /** Whether the node is running: neither failed nor closed. */
   get live(): boolean {
     return this.#engine.health().live;
   }
 
-  /** Tells whether this member has no space left. */
+  /** Whether this member is out of space. */
   get full(): boolean {
     return this.#engine.state.kind === "full";
   }
 
-  /** The ids of all members without space, including this one. */
+  /** IDs of all members that are out of space, including this one. */
   get fullMembers(): readonly string[] {
     const { fullMembers, memberId } = this.#internals.status.node;
     return this.full ? [memberId, ...fullMembers] : fullMembers;
   }
 
-  /**
-   * Tells whether the data differ from those of the majority, or if the node has failed for a
-   * corrupt file.
-   */
+  /** Whether this member has diverged from the majority or has failed because of a corrupt file. */
   get corrupt(): boolean {
     const { state } = this.#engine;
     return state.kind === "corrupt" || (state.kind === "failed" && state.error.code === "CORRUPT");
   }
 
-  /** The ids of all members with wrong data or corrupt files, as far as this one knows. */
+  /** IDs of all members known to have diverged or to have corrupt files. */
   get corruptMembers(): readonly string[] {
     const { corruptMembers, memberId } = this.#internals.status.node;
     return this.corrupt ? [memberId, ...corruptMembers] : corruptMembers;

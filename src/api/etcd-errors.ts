@@ -1,14 +1,14 @@
 /**
- * The errors that etcd's clients know. The clients compare both the number and the text, so both
- * must be exactly the same as etcd's. The table has all errors that are sent. The functions
- * translate errors of the engine into them.
+ * The errors that etcd clients recognize, and the mapping from engine errors to them. Clients match
+ * on both status code and message, so both must be identical to etcd's. The table lists every error
+ * that is sent.
  */
 import { type AnyEngineError, EngineError } from "../errors.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 import { MalformedMessage } from "./codec/malformed-message.ts";
 import { AUTH_REASONS } from "../client/calls/account-errors.ts";
 
-/** The code and text of each error. */
+/** Status code and message of each error. */
 export const ETCD_ERRORS = {
   emptyKey: [3, "etcdserver: key is not provided"],
   keyNotFound: [3, "etcdserver: key not found"],
@@ -56,7 +56,7 @@ export const ETCD_ERRORS = {
   invalidAuthManagement: [3, "etcdserver: invalid auth management"],
   authFailed: [3, "etcdserver: authentication failed, invalid user ID or password"],
   passwordTooLong: [2, "bcrypt: password length exceeds 72 bytes"],
-  // Etcd does not have these errors, because it takes such requests.
+  // etcd has no such errors, because it accepts these requests.
   passwordEmpty: [3, "etcdserver: password is empty: give one, or say no_password"],
   passwordNotWanted: [3, "etcdserver: password is given for a user with no_password"],
   passwordZeroByte: [3, "etcdserver: password has a zero byte"],
@@ -68,9 +68,9 @@ export const ETCD_ERRORS = {
   invalidAuthToken: [16, "etcdserver: invalid auth token"],
   wrongDowngradeVersion: [3, "etcdserver: wrong downgrade target version format"],
   invalidDowngradeVersion: [3, "etcdserver: invalid downgrade target version"],
-  // Etcd does not have this error, because it does not bound its answers.
+  // etcd has no such error, because it does not limit response size.
   answerTooLarge: [8, "etcdserver: done, but the values that were asked for exceed what one answer may hold"],
-  // Etcd sends these with the code UNKNOWN, and clients expect that.
+  // etcd sends these with status UNKNOWN, and clients rely on that.
   recipeLeaseNotFound: [2, "etcdserver: requested lease not found"],
   recipeEmptyKey: [2, "etcdserver: key is not provided"],
   verifyOnly: [2, "auth: token signing attempted with verify-only key"],
@@ -94,32 +94,35 @@ const AUTH_REFUSALS = new Map<string, EtcdErrorName>([
   [AUTH_REASONS.rootNeeded, "invalidAuthManagement"],
 ]);
 
-/** Returns an error of the table, for a handler to throw. */
+/** Creates an error from the table, for a handler to throw. */
 export function etcdError(name: EtcdErrorName): RpcError {
   const [code, text] = ETCD_ERRORS[name];
   return new RpcError(code, text);
 }
 
-/** Returns the error for something that this server does not support. */
+/** Creates the error for an unsupported feature. */
 export function unimplemented(what: string): RpcError {
   return new RpcError(GrpcStatus.UNIMPLEMENTED, `${what} is not supported by this server`);
 }
 
-/** Returns the error for a request that cannot be decoded. Other errors are returned unchanged. */
+/** Maps a decoding failure to its gRPC error. Other errors are returned unchanged. */
 export function malformedRequest(error: unknown): unknown {
   if (!(error instanceof MalformedMessage)) return error;
   return new RpcError(GrpcStatus.INTERNAL, `grpc: error unmarshalling request: proto: ${error.message}`);
 }
 
 /**
- * Returns an error of the engine as clients are sent it. Other errors are returned unchanged. The
- * rpc layer reports them, and answers UNKNOWN.
+ * Maps an engine error to its gRPC error. Other errors are returned unchanged, and the rpc layer
+ * reports them and responds with UNKNOWN.
  */
 export function wireError(error: unknown): unknown {
   return EngineError.is(error) ? rpcErrorOf(error) : error;
 }
 
-/** Returns a denial as a watch tells it. Go's client compares this text, and then logs in again. */
+/**
+ * Formats a denial as a watch's cancel reason. The Go client matches this text to decide whether to
+ * reauthenticate.
+ */
 export function cancelReasonOf(error: AnyEngineError): string {
   const { code, message } = rpcErrorOf(error);
   const isOfToken = code === GrpcStatus.UNAUTHENTICATED;
@@ -141,7 +144,7 @@ function rpcErrorOf(error: AnyEngineError): RpcError {
     case "CLOSED":
       return etcdError("stopped");
     case "OVERLOADED":
-      // Etcd does not bound its answers, and so has no text for this.
+      // etcd does not limit response size, so it has no message for this.
       if (error.details.limit === "rangeBytes") {
         const text = `etcdserver: the answer exceeds ${error.details.max} bytes: set a limit, or use RangeStream`;
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, text);
@@ -150,7 +153,7 @@ function rpcErrorOf(error: AnyEngineError): RpcError {
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${error.message}`);
       return etcdError("tooManyRequests");
     case "NO_SPACE":
-      // With etcd's text, an operator would look for an alarm that does not exist.
+      // etcd's message would send an operator looking for an alarm that does not exist.
       if ((error.details.user ?? error.details.prefix) === undefined) return etcdError("noSpace");
       return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `etcdserver: ${error.message}`);
     case "DISK_FAILED":

@@ -1,4 +1,4 @@
-/** Runs only a few functions at a time. The others wait for their turn. */
+/** A FIFO semaphore that limits how many async functions run concurrently. */
 export class FewAtATime {
   #free: number;
   readonly #waiting: (() => void)[] = [];

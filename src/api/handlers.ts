@@ -1,6 +1,6 @@
 /**
- * The types of the handlers, which follow from the table of services. This file also makes the
- * methods that the rpc layer and the JSON gateway call.
+ * Handler types derived from the service table, and construction of the methods that the rpc layer
+ * and the JSON gateway call.
  */
 import type { CallContext, DuplexStream, Later, LongMessage, Method, MethodKind, ResponseStream } from "../rpc/index.ts";
 import { etcdError, malformedRequest } from "./etcd-errors.ts";
@@ -32,9 +32,8 @@ export type ServiceHandlers<Service extends ServiceName> = {
   readonly [Name in keyof (typeof SERVICES)[Service]]: HandlerOf<(typeof SERVICES)[Service][Name]>;
 };
 
-/** A method that is served. */
 export interface ServedMethod {
-  // The request and the response of one method agree.
+  // Within each method, the request and response types agree.
   // oxlint-disable-next-line typescript/no-explicit-any -- a table of all cannot say so
   readonly method: Method<any, any>;
   readonly kind: MethodKind;
@@ -42,15 +41,15 @@ export interface ServedMethod {
   readonly response: MessageName;
   /** False if the method never checks credentials. */
   readonly isProtected: boolean;
-  /** The paths of the JSON gateway. */
+  /** JSON gateway paths. */
   readonly paths: readonly string[];
   // oxlint-disable-next-line typescript/no-explicit-any -- the same
   readonly handler: (first: any, call: any) => unknown;
 }
 
 /**
- * Returns the methods of a service. `guarded` returns what is served in the place of a handler. `path`
- * is the name of the service, if it is not the one of the table.
+ * Returns the methods of a service. `guarded` supplies the wrapped handler for each. `path`
+ * overrides the table's service name.
  */
 export function servedMethods(
   service: ServiceName,
@@ -88,7 +87,7 @@ export function servedMethods(
   });
 }
 
-/** Decoders that are written by hand, for speed. */
+/** Hand-written decoders for the hot path. */
 const DECODERS: Readonly<Partial<Record<MessageName, (bytes: Uint8Array) => unknown>>> = {
   "etcdserverpb.RangeRequest": decodeRangeRequest,
   "etcdserverpb.PutRequest": decodePutRequest,

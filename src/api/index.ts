@@ -1,6 +1,6 @@
 /**
- * The API for clients: etcd's services and d-engine's own, for any backend. It does not open
- * sockets. The folder rpc has the gRPC server, and the folder server the HTTP server.
+ * The client API: etcd's services and d-engine's own, on top of any backend. It opens no sockets;
+ * the gRPC server is in rpc and the HTTP server in server.
  */
 export { createApi } from "./api.ts";
 export { Guard } from "./auth/guard.ts";

@@ -1,8 +1,7 @@
 /**
- * Writes responses with keys and values. The packed form of the node's answers
- * (core/kv/table/packed-kv.ts) is written directly into the bytes of the message. First the size is
- * computed, then one buffer is written, without an object for each key. Fields with default values
- * are left out, as proto3 requires.
+ * Encodes KV responses directly from the node's packed results (core/kv/table/packed-kv.ts). Each
+ * encoder computes the size first and then fills a single buffer, with no per-key objects. Fields
+ * with default values are omitted, as proto3 requires.
  */
 import { KV_HEADER_BYTES, type UnpackedKv } from "../core/kv/table/packed-kv.ts";
 import type { LeaseIds } from "../core/kv/reads/lease-reads.ts";
@@ -10,7 +9,7 @@ import { varintBytes, wordsBytes, writeVarint, writeWords } from "./codec/proto-
 
 const EMPTY = new Uint8Array(0);
 
-/** Writes the header of a response, which is its field 1. */
+/** Encodes a response header (field 1). */
 export interface Heads {
   /**
    * Returns the size of a header with this revision, including tag and length. 0 means no revision.
@@ -20,7 +19,7 @@ export interface Heads {
   write(buffer: Uint8Array, start: number, revision: number): number;
 }
 
-/** The header of an answer within a transaction. It has only a revision. */
+/** The header of a response nested in a transaction, which carries only a revision. */
 export const INNER_HEADS: Heads = {
   size: (revision) => 3 + varintBytes(revision),
   write: (buffer, start, revision) => {
@@ -32,16 +31,16 @@ export const INNER_HEADS: Heads = {
 };
 
 /**
- * The header of all other responses. The ids are encoded only once. The revision and the term
- * follow them.
+ * The header of all other responses: the IDs, which are encoded once and cached, then the revision
+ * and the term.
  */
 export class ResponseHeads implements Heads {
-  /** The encoded fields 1 and 2. They are empty while the node has not joined its cluster. */
+  /** Fields 1 and 2, encoded. Empty until the node has joined its cluster. */
   #ids: Uint8Array = EMPTY;
   readonly #member: { readonly clusterId: string; readonly memberId: string };
   readonly #term: () => number;
 
-  /** Both ids of the member have 16 hex digits. `term` returns the present term. */
+  /** Both IDs are 16 hex digits. `term` returns the current term. */
   constructor(member: { readonly clusterId: string; readonly memberId: string }, term: () => number) {
     this.#member = member;
     this.#term = term;
@@ -79,8 +78,7 @@ export class ResponseHeads implements Heads {
     return at;
   }
 
-  // The result is below 128, because there are only two ids and two varints. So the length takes
-  // one byte.
+  // Always below 128 (two IDs and two varints), so the length prefix is one byte.
   #bodyBytes(revision: number, term: number): number {
     return this.#ids.length + (revision === 0 ? 0 : 1 + varintBytes(revision)) + (term === 0 ? 0 : 1 + varintBytes(term));
   }
@@ -208,7 +206,7 @@ export function encodePointResponse(
   return buffer;
 }
 
-/** A range as the node returns it. Its kvs are packed one after another. */
+/** A range result from the node, with its kvs packed back to back. */
 export interface PackedRange {
   readonly kvs: Uint8Array;
   readonly returned: number;
@@ -217,7 +215,7 @@ export interface PackedRange {
   readonly revision: number;
 }
 
-/** Encodes a RangeResponse. It has no header if `heads` is undefined. */
+/** Encodes a RangeResponse, without a header if `heads` is undefined. */
 export function encodeRangeResponse(heads: Heads | undefined, range: PackedRange): Uint8Array {
   const { count, more, revision } = range;
   const size =
@@ -239,7 +237,7 @@ export function encodeRangeResponse(heads: Heads | undefined, range: PackedRange
   return buffer;
 }
 
-/** Encodes a DeleteRangeResponse. `before` has its prev_kvs. */
+/** Encodes a DeleteRangeResponse. `before` is its prev_kvs. */
 export function encodeDeleteResponse(heads: Heads, revision: number, deleted: number, before: readonly UnpackedKv[]): Uint8Array {
   let size = heads.size(revision) + (deleted > 0 ? 1 + varintBytes(deleted) : 0);
   for (const kv of before) {
@@ -256,7 +254,7 @@ export function encodeDeleteResponse(heads: Heads, revision: number, deleted: nu
   return buffer;
 }
 
-/** Encodes a TxnResponse. `responses` are the parts of its encoded fields `responses`. */
+/** Encodes a TxnResponse. `responses` holds the already encoded chunks of the field of that name. */
 export function encodeTxnResponse(
   heads: Heads,
   revision: number,
@@ -278,9 +276,7 @@ export function encodeTxnResponse(
   return buffer;
 }
 
-/**
- * Returns the size of packed kvs when they are written as repeated fields with a tag of one byte.
- */
+/** Returns the encoded size of packed kvs as a repeated field with a one-byte tag. */
 export function packedBytes(kvs: Uint8Array, count: number): number {
   const view = new DataView(kvs.buffer, kvs.byteOffset, kvs.byteLength);
   let size = 0;
@@ -293,7 +289,7 @@ export function packedBytes(kvs: Uint8Array, count: number): number {
   return size;
 }
 
-/** Writes the same kvs, and returns the offset after them. */
+/** Writes packed kvs as a repeated field, and returns the offset after them. */
 export function writePacked(buffer: Uint8Array, start: number, tag: number, kvs: Uint8Array, count: number): number {
   const view = new DataView(kvs.buffer, kvs.byteOffset, kvs.byteLength);
   let at = start;

@@ -1,10 +1,10 @@
 /**
- * A revision that is too large for the memory, for a client that needs it as one message. A message
- * has its length before its first byte. So the caller first reads the revision to count its length.
- * Then this class reads it from the node again, part by part, while it is sent.
+ * Streams a revision that is too large to buffer to a client that needs it as a single message.
+ * Messages are length-prefixed, so this takes two passes: the caller reads the revision once to
+ * compute its size, and this class reads it from the node again, part by part, as it is sent.
  *
- * The second reading begins before the first one has ended. The node keeps a revision while a watch
- * reads its parts, and may discard it afterwards.
+ * The second pass starts before the first ends, because the node retains a revision only while a
+ * watch is reading its parts.
  */
 import type { Backend, BackendWatch, EventOrder, PackedEvents, WatchSink } from "./backend.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
@@ -12,21 +12,21 @@ import { etcdError } from "./etcd-errors.ts";
 import { encodedBytes, encodeEvents } from "./watch-responses.ts";
 
 /**
- * The second reading of a large revision. Its encoded events can be read once, after all of them
- * were counted.
+ * The second pass over a large revision. Its encoded events can be iterated once, after all have
+ * been counted.
  */
 export class LongRevision implements WatchSink, AsyncIterable<Uint8Array> {
   readonly revision: number;
-  /** The size of the encoded events that were counted so far. */
+  /** Encoded size of the events counted so far. */
   bytes = 0;
   isBeingSent = false;
   readonly #watch: BackendWatch;
-  /** The parts that wait. The credit of the watch bounds them. */
+  /** Buffered parts, bounded by the watch's credit. */
   readonly #parts: PackedEvents[] = [];
   #failure: Error | undefined;
   #wake: (() => void) | undefined;
 
-  /** `order` begins at that revision. */
+  /** `order` starts at the large revision. */
   constructor(backend: Backend, order: EventOrder & { readonly fromRevision: number }) {
     this.revision = order.fromRevision;
     this.#watch = backend.watch({ ...order, progressMs: 0 }, this);
@@ -65,10 +65,7 @@ export class LongRevision implements WatchSink, AsyncIterable<Uint8Array> {
     this.#wake?.();
   }
 
-  /**
-   * The client was so slow that the node could not keep the revision. The client gets an error, and
-   * begins again.
-   */
+  /** The client was too slow for the node to retain the revision. It gets an error and starts over. */
   onCompacted(): void {
     this.#fail(new RpcError(GrpcStatus.UNAVAILABLE, "etcdserver: the revision was compacted while it was sent"));
   }
@@ -83,20 +80,20 @@ export class LongRevision implements WatchSink, AsyncIterable<Uint8Array> {
   }
 }
 
-/** The number of long revisions that are sent at a time. Each has one part in memory. */
+/** Maximum number of large revisions sent concurrently. Each holds one part in memory. */
 const LONG_REVISIONS_MAX = 8;
 
-/** A watch that waits until it may send a long revision. */
+/** A watch waiting for a slot to send a large revision. */
 export interface LongRevisionWaiter {
   wake(): void;
 }
 
-/** Bounds the number of long revisions of one server. */
+/** Limits the number of large revisions in flight on one server. */
 export class LongRevisions {
   readonly #waiting = new Set<LongRevisionWaiter>();
   #count = 0;
 
-  /** Returns false if there are too many. Then the waiter is woken when there is room. */
+  /** Acquires a slot. If none is free, returns false and wakes the waiter once one is. */
   enter(waiter: LongRevisionWaiter): boolean {
     if (this.#count >= LONG_REVISIONS_MAX) {
       this.#waiting.add(waiter);
@@ -107,7 +104,7 @@ export class LongRevisions {
     return true;
   }
 
-  /** Must be called when a long revision that had entered has ended. */
+  /** Releases a slot. Must be called after every successful enter(). */
   leave(): void {
     this.#count--;
     for (const next of this.#waiting) {

@@ -1,7 +1,7 @@
 /**
- * A range that is read in pages, all at one revision. Only one page is in memory at a time, so the
- * range may be larger than the memory for one answer. The pages can be read several times. So a
- * caller can find out the length of a response before it sends the first byte.
+ * Reads a range page by page at a single revision. Only one page is in memory at a time, so the
+ * range may exceed the memory budget of a response. The pages can be iterated more than once, which
+ * lets a caller compute a response's size before sending its first byte.
  */
 import { isCut, type RangeRequest } from "../core/kv/commands/range-request.ts";
 import { keyAfter, prefixEnd } from "../core/bytes.ts";
@@ -12,47 +12,38 @@ import type { PackedRange } from "./kv-responses.ts";
 export interface PageOrder {
   readonly request: RangeRequest;
   readonly bytesMax: number;
-  /** Says that the page must have the `count` of the range. */
+  /** Whether the page must include the range's `count`. */
   readonly isCounted: boolean;
-  /** How many kvs the earlier pages had. It is only for pages that are not in the order of keys. */
+  /** Number of kvs in the earlier pages. Used only if the range is not sorted by key. */
   readonly skip: number;
 }
 
-/** Asks the node for pages of one revision. */
+/** Fetches pages from the node at one revision. */
 export interface PageSource {
   page(order: PageOrder): Promise<PackedRange>;
-  /**
-   * Tells whether there is memory for a first page of this size. If there is, it stays reserved
-   * until release().
-   */
+  /** Tries to reserve memory for a first page of this size, until release(). Returns whether it succeeded. */
   keep(bytes: number): boolean;
-  /** Releases the revision and the memory of the first page. */
+  /** Releases the pinned revision and the first page's memory. */
   release(): void;
 }
 
-/**
- * The size of a page of a sorted range. It is large because the node has to sort the whole range
- * for each page.
- */
+/** Page size for sorted ranges. It is large because the node sorts the whole range for every page. */
 const SORTED_PAGE_BYTES: number = 8 << 20;
 /**
- * The size of the first page that is read for a client. It is small, because the client may not
- * take anything. Each further page is twice as large, up to PAGE_BYTES.
+ * Size of the first page read for a client. It is small because the client may never consume it.
+ * Each subsequent page doubles in size, up to PAGE_BYTES.
  */
 export const SMALL_PAGE_BYTES: number = 64 << 10;
-/** The largest size of the further pages. */
+/** Maximum size of subsequent pages. */
 export const PAGE_BYTES: number = 256 << 10;
 
 const NO_KVS = new Uint8Array(0);
 
-/** The pages of one range. They can be read several times, and must be closed at the end. */
+/** The pages of one range. They can be iterated more than once, and must be closed afterwards. */
 export class RangePages {
-  /**
-   * The first page. Its `count` is that of the whole range. It has kvs only if there is no other
-   * page.
-   */
+  /** The first page, with the `count` of the whole range. It includes kvs only if it is the only page. */
   readonly first: PackedRange;
-  /** The first page, if there is memory for it. Otherwise it is read again. */
+  /** The first page, cached if the budget allows. Otherwise it is read again. */
   readonly #kept: PackedRange | undefined;
   readonly #request: RangeRequest;
   readonly #source: PageSource;
@@ -64,13 +55,13 @@ export class RangePages {
     this.first = isCut(request, first) ? { ...first, kvs: NO_KVS } : first;
   }
 
-  /** Reads the first page, of about this many bytes. */
+  /** Reads the first page, of roughly `firstBytesMax` bytes. */
   static async open(request: RangeRequest, source: PageSource, firstBytesMax: number = PAGE_BYTES): Promise<RangePages> {
     const bytesMax = request.sortBy === "key" ? firstBytesMax : Math.max(firstBytesMax, SORTED_PAGE_BYTES);
     return new RangePages(request, await source.page({ request, bytesMax, isCounted: true, skip: 0 }), source);
   }
 
-  /** Tells whether the first page is the whole range. Then close() is not needed. */
+  /** Whether the first page covers the whole range, in which case close() is not needed. */
   get isWhole(): boolean {
     return !isCut(this.#request, this.first);
   }
@@ -85,9 +76,9 @@ export class RangePages {
   }
 
   /**
-   * Returns the results of `take` for each page, from the first one on. `isLast` is true for the
-   * last page. No page stays in memory while the caller waits for its client. A generator would
-   * keep it.
+   * Iterates over the results of `take` for each page, from the first. `isLast` is true for the
+   * last page. This is not a generator, which would keep the page alive while the caller waits for
+   * its client.
    */
   read<T>(take: (page: PackedRange, isLast: boolean) => T): AsyncIterable<T> {
     return { [Symbol.asyncIterator]: () => ({ next: this.#reader(take) }) };
@@ -115,7 +106,7 @@ export class RangePages {
   }
 }
 
-/** Returns a request for all keys with this prefix, in their order. `limit` 0 means no limit. */
+/** Returns a request for all keys with this prefix, in key order. A `limit` of 0 means no limit. */
 export function prefixRange(prefix: Uint8Array, { limit, revision }: Pick<RangeRequest, "limit" | "revision">): RangeRequest {
   const interval = { start: prefix, end: prefixEnd(prefix) };
   return { interval, limit, revision, order: "ascending", sortBy: "key", keysOnly: false, countOnly: false };
@@ -134,7 +125,7 @@ export function lastKeyOf({ kvs, returned }: PackedRange): Uint8Array {
   return decodeKv(kvs, at).key.slice();
 }
 
-/** Returns the kvs of a range. Their keys and values are views. */
+/** Unpacks the kvs of a range. Their keys and values alias the packed bytes. */
 export function unpack(range: PackedRange): UnpackedKv[] {
   const kvs: UnpackedKv[] = [];
   for (let i = 0, at = 0; i < range.returned; i++) {

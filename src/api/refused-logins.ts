@@ -1,13 +1,13 @@
 /**
- * Tells a client why a server has refused it. An etcd tells most of these reasons only by their
- * texts, and its lock and election services give them all the code UNKNOWN.
+ * Classifies a server's auth errors on the client side. etcd distinguishes most of them only by
+ * message, and its lock and election services report them all with status UNKNOWN.
  */
 import { GrpcStatus, RpcError } from "../rpc/grpc/status.ts";
 
 /** The longest token, including a "Bearer " prefix. With the other headers it fits in the 16 KiB of a request head. */
 export const TOKEN_LENGTH_MAX = 15_360;
 
-/** Tells whether a call lacked a good token. The server has done nothing, and a login may help. */
+/** Returns whether a call lacked a valid token. The call had no effect, and reauthenticating may help. */
 export function isTokenRefused(error: unknown): error is RpcError {
   if (!RpcError.is(error)) return false;
   return (
@@ -15,17 +15,17 @@ export function isTokenRefused(error: unknown): error is RpcError {
   );
 }
 
-/** Tells whether a login has failed because of its user or its password. */
+/** Returns whether authentication failed because of a wrong user name or password. */
 export function isPasswordRefused(error: unknown): error is RpcError {
   return RpcError.is(error) && error.message.includes("authentication failed");
 }
 
-/** Tells whether a login has failed because the server wants none. */
+/** Returns whether authentication failed because auth is disabled. */
 export function isAuthOff(error: unknown): error is RpcError {
   return RpcError.is(error) && error.message.endsWith("authentication is not enabled");
 }
 
-/** Tells whether the user lacks a right. */
+/** Returns whether the user lacks a permission. */
 export function isDenied(error: unknown): error is RpcError {
   return RpcError.is(error) && (error.code === GrpcStatus.PERMISSION_DENIED || error.message.endsWith("permission denied"));
 }

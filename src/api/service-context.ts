@@ -1,6 +1,6 @@
 /**
- * The things that all services of a server need: the backend, the header of the responses, and the
- * checks before a call.
+ * State and helpers shared by all services of a server: the backend, response headers and admission
+ * checks.
  */
 import { CommandError, type RefusalCode } from "../core/kv/refusals.ts";
 import type { CommandBatch } from "../core/kv/commands/command.ts";
@@ -16,30 +16,26 @@ import { FewAtATime } from "./few-at-a-time.ts";
 import { LongRevisions } from "./long-revision.ts";
 import type { Caller } from "../core/kv/accounts/caller.ts";
 
-/** The number of ranges that are measured at a time. */
+/** Maximum number of ranges measured concurrently. */
 const MEASURED_MAX = 4;
 
-/** The context of one server. */
 export class ServiceContext {
   readonly backend: Backend;
   readonly heads: ResponseHeads;
   readonly longRevisions: LongRevisions = new LongRevisions();
   /**
-   * Limits the ranges that are read only to measure their length. With many at a time, their first
-   * pages would not fit into the memory.
+   * Limits concurrent passes that only compute a range's size. Too many first pages would not fit
+   * in memory.
    */
   readonly measured: FewAtATime = new FewAtATime(MEASURED_MAX);
 
-  /** The memory for calls that wait for a lock or observe an election. */
+  /** Memory budget for calls that wait for a lock or observe an election. */
   readonly waiters: AnswerRoom;
 
-  /** Returns the URLs at which clients reach this member. */
+  /** Returns this member's advertised client URLs. */
   readonly clientUrls: () => readonly string[];
 
-  /**
-   * How long a watch may get nothing until it is told its progress, if it has asked for such
-   * notices.
-   */
+  /** Idle time after which a watch that requested progress notifications gets one. */
   readonly watchProgressMs: number;
 
   constructor(backend: Backend, clientUrls: () => readonly string[], watchProgressMs: number) {
@@ -54,12 +50,12 @@ export class ServiceContext {
   #isStopped = false;
 
   /**
-   * Calls back when the server stops, so that calls which could wait for ever end. Returns a
-   * function that cancels this.
+   * Registers a shutdown callback for a call that could block indefinitely. Returns a function that
+   * unregisters it.
    */
   onStop(callback: () => void): () => void {
     this.#stopping.add(callback);
-    // A running call may begin to wait after the server has stopped. It must end too.
+    // A running call may start waiting after the server has stopped, and must still end.
     if (this.#isStopped) queueMicrotask(() => this.#runOne(callback));
     return () => this.#stopping.delete(callback);
   }
@@ -68,15 +64,16 @@ export class ServiceContext {
     if (this.#stopping.delete(callback)) callback();
   }
 
-  /** Ends all calls that wait. */
+  /** Terminates all waiting calls. */
   stop(): void {
     this.#isStopped = true;
     for (const callback of [...this.#stopping]) this.#runOne(callback);
   }
 
   /**
-   * Returns the header of a response as a message. Default: the newest revision that this node has
-   * applied, or none until a restarted node has caught up. Throws if the member waits for its cluster, whose id nobody knows yet.
+   * Returns a response header as a message. The revision defaults to the latest that this node has
+   * applied, or none until a restarted node has caught up. Throws while the member is still waiting
+   * for its cluster and has no cluster ID.
    */
   header(
     revision: number = this.backend.node.hasCaughtUp ? this.backend.revision() : 0,
@@ -87,8 +84,8 @@ export class ServiceContext {
   }
 
   /**
-   * Refuses the call if there is no leader and the client has asked for that check. Learners serve
-   * everything, because they ask the leader.
+   * Rejects the call if the client requires a leader and there is none. Learners serve all
+   * requests, since they forward to the leader.
    */
   admit(call: CallContext): void {
     if (this.backend.node.leader === undefined && call.header("hasleader") === "true") throw etcdError("noLeader");
@@ -127,7 +124,7 @@ export class ServiceContext {
   }
 }
 
-/** Returns the error for clients that belongs to an error while packing a command. */
+/** Maps an error from packing a command to a client-facing error. */
 export function packingStatus(error: unknown): unknown {
   return error instanceof CommandError ? refusal(error.refusal.code) : wireError(error);
 }

@@ -1,6 +1,6 @@
-/** The version of etcd's API that the services match. Some clients choose their requests by it. */
+/** The etcd API version that the services implement. Some clients select their requests based on it. */
 
-/** The version in the answers to Status and /version. */
+/** The version reported by Status and /version. */
 export const ETCD_VERSION = "3.6.0";
-/** The version of the cluster lacks the last part, as it does in etcd. */
+/** As in etcd, the cluster version omits the patch number. */
 export const ETCD_CLUSTER_VERSION = "3.6";

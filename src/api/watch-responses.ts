@@ -1,7 +1,7 @@
 /**
- * The parts of a WatchResponse with events. The events of a revision are encoded once, for all
- * watches of all clients. Each response has a header (kv-responses.ts), the id of the watch, and
- * these events.
+ * Encodes WatchResponses that carry events. A revision's events are encoded once and shared by all
+ * watches of all clients. Each response consists of a header (kv-responses.ts), the watch ID and
+ * those events.
  */
 import { PORTION_REVISIONS_MAX, type WatchFeed } from "../client/watches/feed.ts";
 import type { SharedResponse } from "../client/watches/feed-entry.ts";
@@ -10,38 +10,38 @@ import type { PackedEvents } from "./backend.ts";
 import { packedEnd, protoKvBytes, writePackedKv, type ResponseHeads } from "./kv-responses.ts";
 import { varintBytes, wordsBytes, writeVarint, writeWords } from "./codec/proto-writer.ts";
 
-/** The field `fragment`. It says that the revision continues in the next response. */
+/** The encoded `fragment` field, which indicates that the revision continues in the next response. */
 export const MORE_FOLLOWS: Uint8Array = Uint8Array.of(0x38, 1);
 
 /**
- * Larger responses are cut between events, for clients that have asked for it. It is etcd's largest
- * request and 512 KiB.
+ * Larger responses are split at event boundaries for clients that requested fragments. Equal to
+ * etcd's maximum request size plus 512 KiB.
  */
 export const FRAGMENT_BYTES_MAX = 2_097_152;
 
 /**
- * The largest size of several revisions in one response to a watch of the present. With the other
- * fields, it fits into one frame of HTTP/2.
+ * Size limit for coalescing revisions into one response to a caught-up watch. With the other
+ * fields, it fits in one HTTP/2 frame.
  */
 const LIVE_BYTES_MAX = 16_200;
 
 /**
- * Encoded events. They are encoded once for all watches of all clients that are sent the same. A
- * batch has one revision, or several revisions that waited together.
+ * Events encoded once and shared by all watches, across clients, that receive them. A batch holds
+ * one revision, or several that were pending together.
  */
 export interface EventBatch extends SharedResponse {
-  /** The revision of the last event, or a later one up to which there are no others. */
+  /** The revision of the last event, or a later one if no events occurred in between. */
   readonly revision: number;
-  /** The last revision continues in the next batch. */
+  /** Whether the last revision continues in the next batch. */
   readonly more: boolean;
-  /** The encoded header. It is made when the first watch is sent the batch. */
+  /** The encoded header, created when the batch is first sent. */
   head: Uint8Array | undefined;
 }
 
 /**
- * Returns the revisions of the feed from `at` on, as many as fit into one response. Each of them is
- * whole. They end before `end`, but the first one may go on beyond it. Returns undefined if the
- * rest of the first one is not there yet.
+ * Batches as many complete revisions from feed position `at` as fit in one response. The batch ends
+ * before `end`, except that its first revision may extend past it. Returns undefined if the first
+ * revision is still incomplete.
  */
 export function batchAt(feed: WatchFeed, at: number, end: number): EventBatch | undefined {
   const { response } = feed.entry(at);
@@ -94,8 +94,8 @@ export function watchIdField(id: string): Uint8Array {
 }
 
 /**
- * Cuts encoded events into parts of at most about FRAGMENT_BYTES_MAX. Only a single event can be
- * larger. The parts are views.
+ * Splits encoded events into fragments of at most about FRAGMENT_BYTES_MAX, which only a single
+ * event can exceed. The fragments alias the input.
  */
 export function fragmentsOf(encoded: Uint8Array): Uint8Array[] {
   if (encoded.length <= FRAGMENT_BYTES_MAX) return [encoded];
@@ -127,7 +127,7 @@ export function encodedEventEnd(encoded: Uint8Array, at: number): number {
   }
 }
 
-/** Returns the fields `events` of a WatchResponse with all of these. */
+/** Encodes all parts as the `events` fields of a WatchResponse. */
 export function encodeEvents(parts: readonly PackedEvents[]): Uint8Array {
   let bytes = 0;
   for (const part of parts) bytes += encodedBytes(part);
@@ -149,7 +149,7 @@ export function encodedBytes({ bytes, count }: PackedEvents): number {
   return size;
 }
 
-/** Writes the events as fields with number 11. Returns the offset after them. */
+/** Writes the events as field 11, and returns the offset after them. */
 function encode({ bytes, count }: PackedEvents, buffer: Buffer, start: number): number {
   const view = viewOf(bytes);
   let at = start;

@@ -32,7 +32,7 @@ const refused = (args: readonly string[], message: RegExp, spec: CommandSpec = S
     },
   );
 
-test("options may stand before, between and after the words, with = or a space, short or long, with one dash or two", () => {
+test("options can appear anywhere, with = or a space, in short or long form, with one or two dashes", () => {
   for (const args of [
     ["--limit", "5", "a", "-p", "b"],
     ["a", "--limit=5", "b", "--prefix"],
@@ -48,30 +48,30 @@ test("options may stand before, between and after the words, with = or a space, 
   }
 });
 
-test("a flag may have the value false, which counts as given but not as set", () => {
+test("a flag with the value false is present but not set", () => {
   const line = parseCommandLine(SPEC, ["a", "--prefix=false"]);
   assert.deepEqual([line.flag("prefix"), line.has("prefix"), line.has("limit")], [false, true, false]);
   assert.equal(parseCommandLine(SPEC, ["a", "--prefix=T"]).flag("prefix"), true);
   refused(["a", "--prefix=maybe"], /--prefix takes no value/);
 });
 
-test("an option for a list may be repeated, and of any other repeated option the last value counts", () => {
+test("a repeated list option accumulates, and for other options the last value wins", () => {
   const line = parseCommandLine(SPEC, ["a", "--tag", "x", "--tag=y", "--order", "up", "--order", "down"]);
   assert.deepEqual([line.list("tag"), line.text("order")], [["x", "y"], "down"]);
 });
 
-test("everything after -- is a word, as is a single -, and negative numbers are not options", () => {
+test("everything after --, a lone - and negative numbers are positional arguments", () => {
   const line = parseCommandLine(SPEC, ["--", "--prefix", "-l"]);
   assert.deepEqual([line.word("key"), line.word("end"), line.flag("prefix")], ["--prefix", "-l", false]);
   assert.equal(parseCommandLine(SPEC, ["-"]).word("key"), "-");
   assert.equal(parseCommandLine(SPEC, ["-5"]).word("key"), "-5");
 });
 
-test("a value from a fixed list may be written in capitals", () => {
+test("an enum value can be uppercase", () => {
   assert.equal(parseCommandLine(SPEC, ["a", "--order", "DOWN"]).text("order"), "down");
 });
 
-test("a wrong command line is refused, and the error names a similar option", () => {
+test("an invalid command line is rejected with a suggestion of a similar option", () => {
   refused(["a", "--prefx"], /unknown option --prefx; did you mean --prefix\?/);
   refused(["a", "--secrt"], /unknown option --secrt; write words that begin with - after --$/);
   refused(["a", "-x"], /unknown option -x/);
@@ -84,7 +84,7 @@ test("a wrong command line is refused, and the error names a similar option", ()
   refused(["a\uFFFD"], /is not UTF-8/);
 });
 
-test("the command that the program runs keeps its own options, with or without --", () => {
+test("a child command keeps its own options, with or without --", () => {
   const line = parseCommandLine(RUN, ["--ttl", "3", "n", "ls", "-l", "--ttl", "x"]);
   assert.deepEqual([line.number("ttl"), line.word("name"), line.rest], [3, "n", ["ls", "-l", "--ttl", "x"]]);
   assert.deepEqual(parseCommandLine(RUN, ["n", "--ttl", "3", "--", "ls", "--", "-l"]).rest, ["ls", "--", "-l"]);
@@ -92,7 +92,7 @@ test("the command that the program runs keeps its own options, with or without -
   refused(["--", "ls"], /NAME is missing/, RUN);
 });
 
-test("nearest() returns a similar name, or nothing if no name is similar", () => {
+test("nearest() returns a similar name, if there is one", () => {
   const known = ["put", "prefix", "print-value-only"];
   assert.equal(nearest("pot", known), "put");
   assert.equal(nearest("prefxi", known), "prefix");
@@ -102,7 +102,7 @@ test("nearest() returns a similar name, or nothing if no name is similar", () =>
   assert.equal(nearest("zzzzzz", known), undefined);
 });
 
-test("the help lists every option that is not hidden, in columns", () => {
+test("help lists every non-hidden option in columns", () => {
   assert.equal(
     helpOf(SPEC),
     `usage: d-engine thing do KEY [END] [OPTIONS]

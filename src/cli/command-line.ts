@@ -1,28 +1,28 @@
 /**
- * Reads command lines. Each command has a table of its options and words. An error about an
- * unknown option names the most similar known one. Help and shell completion come from the same
- * table.
+ * The command-line parser. Each command declares a table of its options and positional arguments
+ * ("words"), which also drives help and shell completion. The error for an unknown option suggests
+ * the closest known one.
  */
 import { usageError } from "./exit.ts";
 
 /**
- * A "flag" takes no value. A "list" may be given several times. An "ignored" option takes any
- * value after "=", or none.
+ * A "flag" takes no value. A "list" may be repeated. An "ignored" option takes any value after "=",
+ * or none.
  */
 export type OptionKind = "flag" | "text" | "number" | "list" | "ignored";
 
 export interface OptionSpec {
-  /** The name without its dashes. */
+  /** The name without leading dashes. */
   readonly name: string;
   readonly kind: OptionKind;
   /** One letter, as in "-o". */
   readonly short?: string;
-  /** The name of the value in the help, such as FILE. */
+  /** The value's placeholder in the help, such as FILE. */
   readonly value?: string;
   readonly help: string;
-  /** The only values that are accepted. */
+  /** The allowed values. */
   readonly choices?: readonly string[];
-  /** Leaves the option out of the help. It is accepted because command lines for etcd have it. */
+  /** Hides the option from the help. It is accepted only for compatibility with etcd command lines. */
   readonly hidden?: boolean;
 }
 
@@ -30,8 +30,8 @@ export interface WordSpec {
   readonly name: string;
   readonly optional?: boolean;
   /**
-   * Takes all the words that are left. Options after the first word of a "command" belong to that
-   * command, and not to this program.
+   * Consumes all remaining arguments. Options after the first word of a "command" belong to that
+   * command, not to the CLI.
    */
   readonly rest?: "words" | "command";
 }
@@ -42,17 +42,17 @@ export interface CommandSpec {
   readonly summary: string;
   readonly words: readonly WordSpec[];
   readonly options: readonly OptionSpec[];
-  /** Lines that the help shows below the options. */
+  /** Lines shown below the options in the help. */
   readonly notes?: readonly string[];
 }
 
 type OptionValue = string | boolean | readonly string[];
 
-/** A command line that was read. Options and words are found by their names. */
+/** A parsed command line. Options and positional arguments are looked up by name. */
 export class CommandLine {
   readonly #values: ReadonlyMap<string, OptionValue>;
   readonly #words: ReadonlyMap<string, string>;
-  /** The words that the word with `rest` has taken. */
+  /** The arguments consumed by the `rest` positional. */
   readonly rest: readonly string[];
 
   constructor(values: ReadonlyMap<string, OptionValue>, words: ReadonlyMap<string, string>, rest: readonly string[]) {
@@ -61,12 +61,12 @@ export class CommandLine {
     this.rest = rest;
   }
 
-  /** Returns the same command line with one more option. */
+  /** Returns a copy with one more option set. */
   with(name: string, value: string): CommandLine {
     return new CommandLine(new Map(this.#values).set(name, value), this.#words, this.rest);
   }
 
-  /** Says whether an option was given, even if it was given as --flag=false. */
+  /** Returns whether an option was given, even as --flag=false. */
   has(name: string): boolean {
     return this.#values.has(name);
   }
@@ -85,7 +85,7 @@ export class CommandLine {
     return Array.isArray(value) ? value : [];
   }
 
-  /** Returns a whole number. parseCommandLine() has checked it already. */
+  /** Returns an integer option, which parseCommandLine() has already validated. */
   number(name: string): number | undefined {
     const value = this.text(name);
     return value === undefined ? undefined : Number(value);
@@ -102,20 +102,20 @@ export class CommandLine {
   }
 }
 
-/** The values that Go's programs accept for a flag. */
+/** The boolean flag values that Go programs accept. */
 const FLAG_VALUES: Readonly<Record<string, boolean>> = {
   ...Object.fromEntries(["1", "t", "T", "true", "TRUE", "True"].map((text) => [text, true])),
   ...Object.fromEntries(["0", "f", "F", "false", "FALSE", "False"].map((text) => [text, false])),
 };
 
-/** Returns undefined for a text that means neither true nor false. */
+/** Returns undefined if the text is not a boolean. */
 export const flagValue = (text: string): boolean | undefined =>
   Object.hasOwn(FLAG_VALUES, text) ? FLAG_VALUES[text] : undefined;
 
-/** Throws ExitError (usage). Everything after "--" is a word. */
+/** Throws ExitError (usage). Everything after "--" is positional. */
 export function parseCommandLine(spec: CommandSpec, args: readonly string[]): CommandLine {
-  // Node.js turns the bytes of a command line into text. Bytes that are not UTF-8 get lost, and
-  // the program would write another key than the one that was meant.
+  // Node.js decodes arguments as UTF-8, replacing invalid bytes, so the CLI would otherwise write a
+  // different key than intended.
   const lost = args.find((arg) => arg.includes("\uFFFD"));
   if (lost !== undefined)
     throw usageError(`${JSON.stringify(lost)} is not UTF-8, or holds U+FFFD; values can come by standard input`);
@@ -137,7 +137,7 @@ export function parseCommandLine(spec: CommandSpec, args: readonly string[]): Co
     }
     const given = inline ?? next();
     if (given === undefined) throw usageError(`${shown} needs a value`);
-    // etcdctl writes some of these values in capitals.
+    // etcdctl spells some of these values in uppercase.
     const value = option.choices?.find((choice) => choice === given.toLowerCase()) ?? given;
     if (option.kind === "number" && !/^-?\d+$/.test(value))
       throw usageError(`${shown} needs a whole number, not ${JSON.stringify(value)}`);
@@ -166,7 +166,7 @@ export function parseCommandLine(spec: CommandSpec, args: readonly string[]): Co
       const letter = arg[1] ?? "";
       const option = byShort.get(letter) ?? byName.get(arg.slice(1).split("=", 1)[0] ?? "");
       if (option === undefined) throw usageError(unknownOption(arg, spec));
-      // Go's programs take one dash before a whole name, as in -name.
+      // Go programs accept a long option with a single dash, as in -name.
       if (option.short !== letter || arg.length > 2) {
         const [name, ...value] = arg.slice(1).split("=");
         if (option.name === name) {
@@ -177,7 +177,7 @@ export function parseCommandLine(spec: CommandSpec, args: readonly string[]): Co
       take(option, `-${letter}`, arg.length > 2 ? arg.slice(2) : undefined, next);
     } else {
       words.push(arg);
-      // After the first word of a command to run, everything belongs to that command.
+      // Everything after the first word of the command to run belongs to that command.
       if (hasCommand && words.length >= spec.words.length) {
         words.push(...args.slice(i + 1));
         break;
@@ -212,7 +212,7 @@ function placeWords(
   return new CommandLine(values, placed, rest);
 }
 
-/** Options that people know from etcdctl, with their names here. */
+/** Maps familiar etcdctl options to their names here. */
 const ETCDCTLS: Readonly<Record<string, string>> = { w: "output", "write-out": "output" };
 
 function unknownOption(given: string, spec: CommandSpec): string {
@@ -227,8 +227,8 @@ function unknownOption(given: string, spec: CommandSpec): string {
 }
 
 /**
- * Returns the one known name that begins with `given`, or else the name with the fewest letters
- * that differ. Returns undefined if none is similar.
+ * Returns the only known name that starts with `given`, or else the one with the smallest edit
+ * distance. Returns undefined if none is close.
  */
 export function nearest(given: string, known: readonly string[]): string | undefined {
   const begun = known.filter((name) => given !== "" && name.startsWith(`${given}-`));
@@ -258,7 +258,7 @@ function editDistance(left: string, right: string): number {
   return row[right.length] ?? 0;
 }
 
-/** Returns the help of one command. */
+/** Returns a command's help text. */
 export function helpOf(spec: CommandSpec): string {
   const words = spec.words.map(({ name, optional, rest }) => {
     const shown = rest !== undefined ? `${name.toUpperCase()}...` : name.toUpperCase();

@@ -1,44 +1,36 @@
 /**
- * Defines a command: its entry in the table of command lines, and the function that runs it. The
- * option --output is here too, which chooses the format of every answer: text or JSON.
+ * Defines a CLI command: its command-line spec and the function that runs it. Also defines
+ * --output, which selects text or JSON output.
  */
 import { addAbortSignal, type Readable } from "node:stream";
 import type { CommandLine, CommandSpec, OptionSpec } from "./command-line.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "./exit.ts";
 
-/**
- * Everything that a command sees of its process. Tests give it another one, and need no process.
- */
+/** A command's view of its process. Tests inject their own, and need not spawn a process. */
 export interface World {
   readonly environment: Readonly<Record<string, string | undefined>>;
   readonly stdin: Readable;
-  /** Says for each stream whether a person is at the other end. */
+  /** Whether each stream is a terminal. */
   readonly isTerminal: { readonly stdin: boolean; readonly stdout: boolean; readonly stderr: boolean };
-  /** Aborts at the first SIGINT or SIGTERM. The second one ends the process. */
+  /** Aborted on the first SIGINT or SIGTERM. A second one terminates the process. */
   readonly signal: AbortSignal;
-  /** Calls back at each SIGHUP. Then SIGHUP no longer ends the process. */
+  /** Registers a SIGHUP handler, after which SIGHUP no longer terminates the process. */
   onHangup(callback: () => void): void;
-  /**
-   * Sends to `callback` what Node.js would write to standard error: warnings, and errors that
-   * nobody caught.
-   */
+  /** Redirects to `callback` what Node.js would write to stderr: warnings and uncaught errors. */
   onNodeMessage(callback: (level: "warn" | "error", text: string) => void): void;
-  /**
-   * Prints a result. Resolves when there is room for more, so that a slow reader slows the command
-   * down.
-   */
+  /** Prints a result. Resolves when stdout can take more, so that a slow reader applies backpressure. */
   print(text: string | Uint8Array): Promise<void>;
-  /** Prints everything that is not a result, to standard error. */
+  /** Prints anything other than a result, to stderr. */
   say(text: string): void;
 }
 
-/** One command of the program. */
+/** A CLI command. */
 export interface ProgramCommand {
   readonly spec: CommandSpec;
   run(line: CommandLine, world: World): Promise<ExitCode>;
   /**
-   * Reports in its own way why the command cannot run. Returns false to have the error printed as
-   * for other commands.
+   * Custom reporting of why the command cannot run. Returns false to fall back to the default error
+   * output.
    */
   fail?(message: string, args: readonly string[], world: World): Promise<boolean>;
 }
@@ -48,12 +40,12 @@ export const OUTPUT_OPTION: OptionSpec = {
   short: "o",
   kind: "text",
   choices: ["text", "json"],
-  help: "Prints the answer in this format. Default: D_ENGINE_OUTPUT, text",
+  help: "Output format. Default: D_ENGINE_OUTPUT, text",
 };
 
 /**
- * Follows --output, or else D_ENGINE_OUTPUT. Throws ExitError (usage) if the variable has any
- * other value than text and json.
+ * Reads --output, falling back to D_ENGINE_OUTPUT. Throws ExitError (usage) if the variable is
+ * neither text nor json.
  */
 export function isJson(line: CommandLine, world: World): boolean {
   const output = line.text("output") ?? world.environment["D_ENGINE_OUTPUT"] ?? "text";
@@ -62,7 +54,7 @@ export function isJson(line: CommandLine, world: World): boolean {
   return output === "json";
 }
 
-/** Prints an answer: `json` for programs that want it, and otherwise `text`. */
+/** Prints `json` if JSON output is selected, and `text` otherwise. */
 export function printAnswer(line: CommandLine, world: World, json: unknown, text: string): Promise<void> {
   return world.print(isJson(line, world) ? `${JSON.stringify(json)}\n` : text);
 }
@@ -70,10 +62,7 @@ export function printAnswer(line: CommandLine, world: World, json: unknown, text
 /** No server accepts a larger request. */
 const STDIN_BYTES_MAX = 64 << 20;
 
-/**
- * Reads all of standard input. Rejects with an ExitError if it is too large, or if a signal comes
- * first.
- */
+/** Reads all of stdin. Rejects with an ExitError if it is too large or a signal interrupts the read. */
 export async function readStdin(world: World): Promise<Uint8Array> {
   const pieces: Buffer[] = [];
   let bytes = 0;

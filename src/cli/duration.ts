@@ -1,4 +1,4 @@
-/** Reads durations as people and Go write them: "300ms", "5s", "1h30m". */
+/** Parses Go-style durations: "300ms", "5s", "1h30m". */
 import { usageError } from "./exit.ts";
 
 const UNIT_MS: Readonly<Record<string, number>> = { ns: 1e-6, us: 1e-3, µs: 1e-3, ms: 1, s: 1000, m: 60_000, h: 3_600_000 };

@@ -1,4 +1,4 @@
-/** The exit codes of the program, and the error that carries one. */
+/** The CLI's exit statuses, and the error that carries one. */
 import { isDenied, isPasswordRefused, isTokenRefused } from "../api/refused-logins.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
@@ -6,22 +6,22 @@ import { RpcError, GrpcStatus } from "../rpc/index.ts";
 export const EXIT = {
   done: 0,
   /**
-   * The answer is no. For example, there is no such key, a comparison failed, or another holds the
-   * lock.
+   * A negative result: for example, a key is missing, a comparison failed, or the lock is held by
+   * someone else.
    */
   no: 1,
-  /** The command line or the configuration makes no sense. */
+  /** Invalid command line or configuration. */
   usage: 2,
-  /** Nobody answered, or not in time. Nothing was changed. */
+  /** No server responded in time. Nothing was changed. */
   unavailable: 3,
-  /** The server refuses. */
+  /** The server rejected the request. */
   refused: 4,
-  /** The connection ended before the answer came. The call may have been done. */
+  /** The connection was lost before the response arrived. The request may have been applied. */
   mayHaveApplied: 5,
 } as const;
 export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
-/** Ends a command with a code, and prints a line on standard error. */
+/** Terminates a command with an exit status and a one-line message on stderr. */
 export class ExitError extends Error {
   readonly code: ExitCode;
 
@@ -36,27 +36,24 @@ export function usageError(message: string): ExitError {
   return new ExitError(EXIT.usage, message);
 }
 
-/** Tells whether a server has refused the token, the password or the user's rights. */
+/** Returns whether the server rejected the token or password, or denied permission. */
 export function isAccessRefused(error: unknown): boolean {
   return isDenied(error) || isTokenRefused(error) || isPasswordRefused(error);
 }
 
-/** The text of etcd for a call without a login does not say what is missing. */
+/** Adds a hint, because etcd's message for an unauthenticated call does not say what is missing. */
 export function withLoginRemedy(message: string): string {
   return message.endsWith("user name is empty") ? `${message} (auth is on: log in with --user, or give --token)` : message;
 }
 
-/**
- * Returns the message and the exit code for an error. `isWrite` says that the call may have
- * changed something.
- */
+/** Maps an error to a message and exit status. `isWrite` means that the call may have changed something. */
 export function exitOf(error: unknown, isWrite: boolean): ExitError {
   if (error instanceof ExitError) return error;
   if (error instanceof RpcError) {
     if (isAccessRefused(error)) return new ExitError(EXIT.refused, withLoginRemedy(error.message), { cause: error });
     const isUnanswered =
       error.code === GrpcStatus.UNAVAILABLE || error.code === GrpcStatus.DEADLINE_EXCEEDED || error.code === GrpcStatus.CANCELLED;
-    // An error inside the server, or on the way back, does not tell whether the call was done.
+    // An error inside the server or on the return path leaves the outcome unknown.
     const isUnclear =
       error.code === GrpcStatus.INTERNAL || error.code === GrpcStatus.UNKNOWN || error.code === GrpcStatus.DATA_LOSS;
     if (!isUnanswered && !(isUnclear && isWrite && error.mayHaveRun))
@@ -78,10 +75,7 @@ export function exitOf(error: unknown, isWrite: boolean): ExitError {
   return new ExitError(EXIT.refused, messageOf(error), { cause: error });
 }
 
-/**
- * Returns the TLS library's message about a certificate in one line, with the option that can mend
- * it.
- */
+/** Condenses a TLS certificate error to one line and names the option that can fix it. */
 function withRemedy(message: string): string {
   if (/alert certificate required/.test(message))
     return "no endpoint can be reached: it asks for a client's certificate (--cert, --key)";

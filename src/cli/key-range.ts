@@ -1,7 +1,4 @@
-/**
- * Turns KEY [END], with the options --prefix, --from-key and --all, into an interval of etcd's
- * messages.
- */
+/** Converts KEY [END] and the options --prefix, --from-key and --all to an etcd key range. */
 import { encodeText } from "../host/text.ts";
 import { prefixEnd } from "../core/bytes.ts";
 import type { CommandLine, OptionSpec } from "./command-line.ts";
@@ -9,9 +6,9 @@ import type { CommandLine, OptionSpec } from "./command-line.ts";
 import { usageError } from "./exit.ts";
 
 export const RANGE_OPTIONS: readonly OptionSpec[] = [
-  { name: "prefix", short: "p", kind: "flag", help: "Takes all keys that begin with KEY" },
-  { name: "from-key", kind: "flag", help: "Takes KEY and all keys after it" },
-  { name: "all", kind: "flag", help: "Takes every key. Leave out KEY" },
+  { name: "prefix", short: "p", kind: "flag", help: "Match all keys with the prefix KEY" },
+  { name: "from-key", kind: "flag", help: "Match all keys greater than or equal to KEY" },
+  { name: "all", kind: "flag", help: "Match all keys. Omit KEY" },
 ];
 
 const ZERO = Uint8Array.of(0);
@@ -43,10 +40,7 @@ export function keyRangeOf(line: CommandLine): KeyRangeFields {
   return { key: bytes, range_end: end === undefined ? new Uint8Array(0) : encodeText(end) };
 }
 
-/**
- * Returns the `range_end` that selects all keys that begin with the prefix. One zero byte means
- * that there is no end.
- */
+/** Returns the `range_end` that selects all keys with the prefix. A single zero byte means no upper bound. */
 export function prefixRangeEnd(prefix: Uint8Array): Uint8Array {
   return prefixEnd(prefix) ?? ZERO;
 }

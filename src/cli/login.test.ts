@@ -1,4 +1,4 @@
-/** Tests where a command finds its user and its password. */
+/** Tests how a command obtains its user name and password. */
 import assert from "node:assert/strict";
 import { PassThrough, Readable } from "node:stream";
 import { text } from "node:stream/consumers";
@@ -13,7 +13,7 @@ import { readPassword } from "./password-input.ts";
 const found = (args: readonly string[], environment: Record<string, string> = {}): unknown =>
   loginOf(parseCommandLine({ name: "x", summary: "", words: [], options: LOGIN_OPTIONS }, args), environment);
 
-test("options count before variables, ours before etcdctl's, and a name is split only if its password is not given apart", () => {
+test("flags override variables, ours override etcdctl's, and NAME:PASSWORD is split only without a separate password", () => {
   const inherited = { ETCDCTL_USER: "e:1", D_ENGINE_USER: "d", ETCDCTL_PASSWORD: "2" };
   assert.equal(found([], { ETCDCTL_PASSWORD: "2" }), undefined);
   assert.equal(found(["--user="], inherited), undefined);
@@ -29,7 +29,7 @@ test("options count before variables, ours before etcdctl's, and a name is split
   assert.throws(() => found(["--token", "se\ncret"]), { message: "a token is a text of printable ASCII" });
 });
 
-test("every command that talks to a server takes a login", () => {
+test("every command that contacts a server accepts credentials", () => {
   for (const { spec } of commands.filter((each) => each.spec.options.some(({ name }) => name === "endpoints")))
     for (const option of LOGIN_OPTIONS) assert.ok(spec.options.includes(option), `${spec.name} --${option.name}`);
 });
@@ -56,7 +56,7 @@ test("a password is one line of standard input, and the rest is left for the com
   await assert.rejects(readPassword(worldOf(bytesOf("x".repeat(5_000))), "password"), { message: /longer than 4096 bytes/ });
 });
 
-test("a person can erase what was typed, and can give up", async () => {
+test("the password prompt supports erasing and canceling", async () => {
   assert.equal(await readPassword(worldOf(bytesOf("wrong\x15\x7fpä\x7fass\r"), true), "password"), "pass");
   await assert.rejects(readPassword(worldOf(bytesOf("pa\x03"), true), "password"), { message: "interrupted" });
   const controller = new AbortController();

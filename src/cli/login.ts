@@ -1,32 +1,32 @@
-/** Finds out as whom a command talks to a server: from its options, the environment, or a question. */
+/** Determines a command's credentials from its options, the environment or a prompt. */
 import type { CommandLine, OptionSpec } from "./command-line.ts";
 import type { World } from "./command.ts";
 import { usageError } from "./exit.ts";
 import { readPassword } from "./password-input.ts";
 
 export const LOGIN_OPTIONS: readonly OptionSpec[] = [
-  { name: "user", kind: "text", value: "NAME[:PASSWORD]", help: "Logs in as this user. Default: D_ENGINE_USER, ETCDCTL_USER" },
+  { name: "user", kind: "text", value: "NAME[:PASSWORD]", help: "User to authenticate as. Default: D_ENGINE_USER, ETCDCTL_USER" },
   {
     name: "password",
     kind: "text",
     value: "PASSWORD",
-    help: "The password of --user. Default: D_ENGINE_PASSWORD, ETCDCTL_PASSWORD, a line of standard input",
+    help: "Password for --user. Default: D_ENGINE_PASSWORD, ETCDCTL_PASSWORD, a line of standard input",
   },
   {
     name: "token",
     kind: "text",
     value: "TOKEN",
-    help: "Shows this token, and does not log in. Default: D_ENGINE_TOKEN, ETCDCTL_AUTH_JWT_TOKEN",
+    help: "Auth token to use instead of a user and password. Default: D_ENGINE_TOKEN, ETCDCTL_AUTH_JWT_TOKEN",
   },
-  { name: "auth-jwt-token", kind: "text", help: "The name of --token in etcdctl", hidden: true },
+  { name: "auth-jwt-token", kind: "text", help: "etcdctl's name for --token", hidden: true },
 ];
 
-/** A token, or a user. A user lacks its password only until withPassword() has asked for it. */
+/** A token or a user. The password is undefined only until withPassword() has prompted for it. */
 export type CommandLogin = { readonly token: string } | { readonly name: string; readonly password: string | undefined };
 
 /**
- * Returns undefined for a command without a login. An option counts before any variable. Throws
- * ExitError (usage), whose message never shows a secret.
+ * Returns undefined if the command has no credentials. Options take precedence over environment
+ * variables. Throws ExitError (usage), whose message never includes a secret.
  */
 export function loginOf(line: CommandLine, environment: World["environment"]): CommandLogin | undefined {
   const variable = (...names: readonly string[]): string | undefined => names.map((name) => environment[name]).find(Boolean);
@@ -40,7 +40,7 @@ export function loginOf(line: CommandLine, environment: World["environment"]): C
   if (token) return { token };
   if (!user) return undefined;
   const inherited = variable("D_ENGINE_PASSWORD", "ETCDCTL_PASSWORD");
-  // As in etcdctl, a name may have a colon if its password is given apart.
+  // As in etcdctl, a name may contain a colon if the password is given separately.
   const apart = line.text("password") ?? (isGiven ? undefined : inherited);
   if (apart !== undefined) return { name: user, password: apart };
   const { name, password = inherited } = splitUser(user);
@@ -54,8 +54,8 @@ export function splitUser(text: string): { readonly name: string; readonly passw
 }
 
 /**
- * Asks for the password if the command logs in and has none. That comes before all its work, so the
- * password is always the first line of standard input.
+ * Prompts for the password if the command has a user but no password. This runs before the command,
+ * so the password is always the first line of stdin.
  */
 export async function withPassword(line: CommandLine, options: readonly OptionSpec[], world: World): Promise<CommandLine> {
   const login = options.includes(LOGIN_OPTIONS[0]!) ? loginOf(line, world.environment) : undefined;

@@ -1,7 +1,4 @@
-/**
- * Tests the program as a process: broken pipes, signals, terminals, and a whole cluster in one
- * process.
- */
+/** Tests the CLI as a process: broken pipes, signals, terminals, and a whole cluster in one process. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
@@ -15,30 +12,26 @@ import { run } from "./test/world.ts";
 
 const MAIN = fileURLToPath(new URL("main.js", import.meta.url));
 
-test(
-  "the program ends without an error if its reader leaves early: get --all | head -1",
-  { timeout: 60_000 },
-  async (context) => {
-    const { address } = await startServer(context);
-    const value = "v".repeat(20_000);
-    for (let i = 0; i < 20; i += 1)
-      // oxlint-disable-next-line no-await-in-loop -- few, and in order
-      await run(["put", `k${i}`, value, "--endpoints", address]);
-    const script = `"$0" "$1" get --all --endpoints ${address} | head -1; echo "codes \${PIPESTATUS[0]}"`;
-    const piped = spawnSync("bash", ["-c", script, process.execPath, MAIN], { encoding: "utf8", timeout: 30_000 });
-    assert.deepEqual([piped.stdout, piped.stderr], ["k0\ncodes 0\n", ""]);
-    const full = spawnSync("bash", ["-c", `"$0" "$1" get --all --endpoints ${address} > /dev/full`, process.execPath, MAIN], {
-      encoding: "utf8",
-      timeout: 30_000,
-    });
-    if (process.platform === "linux") {
-      assert.equal(full.status, EXIT.refused);
-      assert.match(full.stderr, /the output cannot be written: ENOSPC/);
-    }
-  },
-);
+test("the CLI exits cleanly if its reader closes the pipe: get --all | head -1", { timeout: 60_000 }, async (context) => {
+  const { address } = await startServer(context);
+  const value = "v".repeat(20_000);
+  for (let i = 0; i < 20; i += 1)
+    // oxlint-disable-next-line no-await-in-loop -- few, and in order
+    await run(["put", `k${i}`, value, "--endpoints", address]);
+  const script = `"$0" "$1" get --all --endpoints ${address} | head -1; echo "codes \${PIPESTATUS[0]}"`;
+  const piped = spawnSync("bash", ["-c", script, process.execPath, MAIN], { encoding: "utf8", timeout: 30_000 });
+  assert.deepEqual([piped.stdout, piped.stderr], ["k0\ncodes 0\n", ""]);
+  const full = spawnSync("bash", ["-c", `"$0" "$1" get --all --endpoints ${address} > /dev/full`, process.execPath, MAIN], {
+    encoding: "utf8",
+    timeout: 30_000,
+  });
+  if (process.platform === "linux") {
+    assert.equal(full.status, EXIT.refused);
+    assert.match(full.stderr, /the output cannot be written: ENOSPC/);
+  }
+});
 
-test("a lock is released if nobody reads its output", { timeout: 60_000 }, async (context) => {
+test("a lock is released if its output pipe is closed", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);
   const holder = new Program(context, ["lock", "n", "--endpoints", address]);
   holder.child.stdout?.destroy();
@@ -46,7 +39,7 @@ test("a lock is released if nobody reads its output", { timeout: 60_000 }, async
   assert.equal((await run(["lease", "list", "--endpoints", address])).stdout, "");
 });
 
-test("a watch and its command end at the first signal, without an error", { timeout: 60_000 }, async (context) => {
+test("a watch and its command exit cleanly on the first signal", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);
   await run(["put", "a", "1", "--endpoints", address]);
   const watching = new Program(context, [
@@ -66,7 +59,7 @@ test("a watch and its command end at the first signal, without an error", { time
   assert.equal(await watching.ended, EXIT.done);
 });
 
-test("a slow reader gets all of a large output", { timeout: 60_000 }, async (context) => {
+test("a slow reader receives all of a large output", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);
   const value = "v".repeat(1_000_000);
   for (let i = 0; i < 5; i += 1)
@@ -78,7 +71,7 @@ test("a slow reader gets all of a large output", { timeout: 60_000 }, async (con
 });
 
 test(
-  "dev runs three nodes in one process, has a prompt for every command, and leaves no files behind",
+  "dev runs three nodes in one process, accepts every command at its prompt, and leaves no files behind",
   { timeout: 120_000 },
   async (context) => {
     const left = (): readonly string[] => readdirSync(tmpdir()).filter((name) => name.startsWith("d-engine-dev-"));
@@ -118,7 +111,7 @@ test(
   },
 );
 
-test("dev ends when it gets a signal, and at the end of its input", { timeout: 120_000 }, async (context) => {
+test("dev exits on a signal or at end of input", { timeout: 120_000 }, async (context) => {
   const first = new Program(context, ["dev", "--nodes", "1", "--port", "0"]);
   await first.said(/one node: /);
   first.child.kill("SIGINT");

@@ -1,6 +1,6 @@
 /**
- * Tests `npm start`. The server must say where it listens and how to use it, and must close in
- * order whichever way it is stopped.
+ * Tests `npm start`. The server must print its address and usage hints, and shut down gracefully
+ * however it is stopped.
  */
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
@@ -17,11 +17,11 @@ const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 interface Started {
   readonly pid: number;
   readonly address: string;
-  /** Resolves when the process has ended, with all its output and its exit code. */
+  /** Resolves with the full output and exit status once the process has exited. */
   readonly ended: Promise<{ readonly said: string; readonly code: number | null }>;
 }
 
-/** Starts the command in a process group of its own, as terminals and supervisors do. */
+/** Starts the command in its own process group, as terminals and supervisors do. */
 async function start(context: TestContext, command: string, args: readonly string[]): Promise<Started> {
   const directory = temporaryDirectory(context);
   const options = [
@@ -40,7 +40,7 @@ async function start(context: TestContext, command: string, args: readonly strin
     try {
       process.kill(-pid, "SIGKILL");
     } catch {
-      // The process has already ended.
+      // The process has already exited.
     }
     await ended;
   });
@@ -57,7 +57,7 @@ async function start(context: TestContext, command: string, args: readonly strin
   return { pid, address, ended };
 }
 
-test("the runner passes the signals that it gets on to the server", { timeout: 120_000 }, async (context) => {
+test("the runner forwards signals to the server", { timeout: 120_000 }, async (context) => {
   const { pid, address, ended } = await start(context, process.execPath, [path.join(ROOT, "scripts/run.mjs"), "start"]);
   assert.equal((await run(["put", "a", "b", "--endpoints", address])).code, EXIT.done);
   process.kill(pid, "SIGTERM");
@@ -70,7 +70,7 @@ const NO_NPM = spawnSync("npm", ["--version"]).status === 0 ? false : "there is 
 
 for (const signal of ["SIGINT", "SIGTERM"] as const) {
   test(
-    `npm start closes in order when its whole process group gets ${signal}`,
+    `npm start shuts down gracefully when its process group receives ${signal}`,
     { timeout: 120_000, skip: NO_NPM },
     async (context) => {
       const { pid, ended } = await start(context, "npm", ["start", "--"]);

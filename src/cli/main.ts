@@ -1,7 +1,7 @@
 #!/usr/bin/env node
 /**
- * The first file of the program. A server starts from one prepared script, which takes far less
- * processor time than its modules. So this file imports nothing before it knows the command.
+ * The CLI's entry point. The server starts from a single prebuilt script, which takes far less CPU
+ * time to load than its modules, so this file imports nothing until it knows the command.
  */
 const args = process.argv.slice(2);
 const [first = ""] = args;

@@ -5,7 +5,7 @@ import { jsonBytes, shown, shownOnTerminal, size, table } from "./output.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
-test("text is printed as it is, and other bytes are marked", () => {
+test("text is printed verbatim, and binary data is marked", () => {
   for (const text of ["", "a", "größe ✓", "\uFEFFmarked", "\0", "\uFFFD"]) {
     assert.equal(decodeText(bytes(text)), text);
     assert.equal(jsonBytes(bytes(text)), text);
@@ -17,11 +17,11 @@ test("text is printed as it is, and other bytes are marked", () => {
   }
 });
 
-test("control characters are made visible on a terminal, so that they have no effect", () => {
+test("control characters are escaped on a terminal", () => {
   assert.equal(shownOnTerminal("a\u001B]0;title\u0007\u009Bx\r\n\tb\u007F"), "a\\x1b]0;title\\x07\\x9bx\\x0d\n\tb\\x7f");
 });
 
-test("sizes and tables are easy to read", () => {
+test("sizes and tables are human-readable", () => {
   assert.deepEqual([0, 1_023, 1_024, 1_572_864, 5 * 2 ** 30].map(size), ["0 B", "1023 B", "1.00 KiB", "1.50 MiB", "5.00 GiB"]);
   assert.equal(
     table([

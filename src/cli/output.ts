@@ -1,18 +1,15 @@
-/**
- * Turns bytes, key-values, tables and sizes into what commands print. command.ts chooses the
- * format of the output.
- */
+/** Formats bytes, key-values, tables and sizes for output. command.ts selects the output format. */
 import { decodeText } from "../host/text.ts";
 import type { ProtoMessage } from "../api/schema/messages.ts";
 
 export type KeyValueMessage = ProtoMessage<"mvccpb.KeyValue">;
 
-/** Returns bytes for people: text as it is, and other bytes as 0x and hex digits. */
+/** Formats bytes for display: text as is, and anything else as 0x-prefixed hex. */
 export const shown = (bytes: Uint8Array): string => decodeText(bytes) ?? `0x${Buffer.from(bytes).toString("hex")}`;
 
 /**
- * Replaces control characters by their codes. On a terminal they could move the cursor, ring the
- * bell or type commands.
+ * Escapes control characters, which on a terminal could move the cursor, ring the bell or inject
+ * commands.
  */
 export const shownOnTerminal = (text: string): string =>
   // oxlint-disable-next-line no-control-regex -- they are what is looked for
@@ -21,7 +18,7 @@ export const shownOnTerminal = (text: string): string =>
     (each) => `\\x${each.charCodeAt(0).toString(16).padStart(2, "0")}`,
   );
 
-/** Returns bytes for JSON: a string for text, and { base64 } for other bytes. */
+/** Formats bytes for JSON: a string for text, and { base64 } for anything else. */
 export const jsonBytes = (bytes: Uint8Array): unknown => decodeText(bytes) ?? { base64: Buffer.from(bytes).toString("base64") };
 
 const NO_LEASE = "0000000000000000";
@@ -38,7 +35,7 @@ export function jsonPair(kv: KeyValueMessage, withValue: boolean): Record<string
   };
 }
 
-/** Returns rows as columns with two blanks between them. The first row is the header. */
+/** Formats rows as columns separated by two spaces. The first row is the header. */
 export function table(rows: readonly (readonly string[])[]): string {
   const widths: number[] = [];
   for (const row of rows) for (const [i, cell] of row.entries()) widths[i] = Math.max(widths[i] ?? 0, cell.length);

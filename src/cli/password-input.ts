@@ -1,4 +1,4 @@
-/** Reads passwords: without echo from a terminal, and otherwise one from each line of standard input. */
+/** Reads passwords from a terminal without echo, or else from stdin, one per line. */
 import type { Readable } from "node:stream";
 import { setImmediate } from "node:timers/promises";
 import type { ReadStream } from "node:tty";
@@ -6,17 +6,17 @@ import type { World } from "./command.ts";
 import { EXIT, ExitError, usageError } from "./exit.ts";
 
 const LINE_BYTES_MAX = 4_096;
-/** A terminal without echo passes these keys on as bytes, and does not carry them out. */
+/** In raw mode, the terminal delivers these keys as bytes instead of acting on them. */
 const KEYS = { interrupt: 3, end: 4, backspace: 8, lineFeed: 10, enter: 13, eraseLine: 21, erase: 127 };
 
 /**
- * Reads one line, and leaves the rest of standard input to the command. `question` is shown only
- * to a person. Rejects with an ExitError if there is no password, or if a signal comes first.
+ * Reads one line, leaving the rest of stdin for the command. `question` is shown only on a
+ * terminal. Rejects with an ExitError if there is no password or a signal interrupts the read.
  */
 export async function readPassword(world: World, question: string): Promise<string> {
   const stdin: Readable & Partial<Pick<ReadStream, "setRawMode">> = world.stdin;
   const isTyped = world.isTerminal.stdin;
-  // The echo ends before the question appears, so that a quick answer is not shown.
+  // Disable echo before prompting, so that early keystrokes are not shown.
   if (isTyped) stdin.setRawMode?.(true);
   try {
     if (isTyped) world.say(`${question}:`);
@@ -30,8 +30,9 @@ export async function readPassword(world: World, question: string): Promise<stri
 }
 
 /**
- * Node.js stops reading standard input at the event "pause". But a pipe begins again if it was paused
- * while it gave data, and would keep the process alive until its writer ends. So the event is repeated.
+ * Node.js stops reading stdin on the "pause" event, but a pipe that was paused while delivering
+ * data starts again, and would keep the process alive until its writer exits. The event is
+ * therefore emitted again.
  */
 async function stopReading(stdin: Readable): Promise<void> {
   await setImmediate();
@@ -70,10 +71,10 @@ function readLine(stdin: Readable, isTyped: boolean, signal: AbortSignal): Promi
   });
 }
 
-/** Adds a typed byte to the line, or erases what the key stands for. */
+/** Appends a typed byte to the line, or applies an erase key. */
 function type(line: number[], byte: number): void {
   if (byte === KEYS.eraseLine) line.length = 0;
   else if (byte !== KEYS.erase && byte !== KEYS.backspace) line.push(byte);
-  // The further bytes of a character in UTF-8 begin with the bits 10.
+  // UTF-8 continuation bytes start with the bits 10.
   else while (((line.pop() ?? 0) & 0xc0) === 0x80);
 }

@@ -1,4 +1,4 @@
-/** A pause that a signal can end. */
+/** An abortable sleep. */
 
 /** Resolves after `ms`, or as soon as the signal aborts. Never rejects. */
 export function pause(ms: number, signal: AbortSignal): Promise<void> {

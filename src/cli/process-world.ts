@@ -1,4 +1,4 @@
-/** The program's process: its signals, its streams and its exit code. */
+/** Binds the CLI to the real process: signals, standard streams and exit status. */
 import { setMaxListeners } from "node:events";
 import process from "node:process";
 import { isatty } from "node:tty";
@@ -6,20 +6,17 @@ import type { World } from "./command.ts";
 import { EXIT, type ExitCode } from "./exit.ts";
 import { shownOnTerminal } from "./output.ts";
 
-/**
- * When nobody reads the output any more, a command still has this long, for example to give a lock
- * back.
- */
+/** Time that a command gets to clean up after a broken pipe, for example to release a lock. */
 const AFTER_PIPE_MS = 2_000;
 /**
- * A terminal sends a signal to the whole process group. npm then passes it on once more. A second
- * signal within this time is the same one.
+ * A terminal signals the whole process group, and npm then forwards the signal again. A second
+ * signal within this window is treated as a duplicate.
  */
 const SAME_SIGNAL_MS = 300;
 
 function processWorld(): World {
   const controller = new AbortController();
-  // Each call under way listens to the signal, and some commands make many calls at a time.
+  // Every in-flight call listens to the signal, and some commands make many concurrent calls.
   setMaxListeners(0, controller.signal);
   let firstAt: number | undefined;
   const isUnderNpm = process.env["npm_lifecycle_event"] !== undefined;
@@ -31,18 +28,18 @@ function processWorld(): World {
       return;
     }
     if (isUnderNpm && now - firstAt < SAME_SIGNAL_MS) return;
-    // The second signal ends the process at once, with the code that shells use for that signal.
+    // A second signal exits immediately, with the shell's conventional status for that signal.
     process.exit(signal === "SIGINT" ? 130 : 143);
   };
   process.on("SIGINT", onSignal);
   process.on("SIGTERM", onSignal);
-  // The program has a defect. Whatever it was doing may have been done.
+  // A bug in the CLI. Whatever it was doing may have been applied.
   process.on("uncaughtException", (error) => {
     onNodeMessage("error", `d-engine: ${error.stack ?? error.message}`);
     process.exit(EXIT.mayHaveApplied);
   });
   process.stdout.on("error", (error: NodeJS.ErrnoException) => {
-    // The reader of the output has gone, as with `| head -1`. That is no error.
+    // A broken pipe, as with `| head -1`, is not an error.
     const isGone = error.code === "EPIPE";
     if (!isGone) process.stderr.write(`d-engine: the output cannot be written: ${error.code ?? error.message}\n`);
     const code = isGone ? EXIT.done : EXIT.refused;
@@ -64,12 +61,12 @@ function processWorld(): World {
     },
     onNodeMessage: (callback) => {
       onNodeMessage = callback;
-      // Node.js has its own listener, which would also write the warning.
+      // Remove Node's default listener, which would also print the warning.
       process.removeAllListeners("warning");
       process.on("warning", ({ name, message }) => callback("warn", `${name}: ${message}`));
     },
     print: (text) => {
-      // Nobody reads. Without this, a loop that prints would wait for ever.
+      // The reader is gone, and a loop that prints would otherwise block forever.
       if (outputCode !== undefined) return Promise.resolve();
       const shown = isTTY && typeof text === "string" ? shownOnTerminal(text) : text;
       return new Promise((resolve) => {
@@ -85,9 +82,9 @@ function processWorld(): World {
 let outputCode: number | undefined;
 let onNodeMessage = (_level: "warn" | "error", text: string): void => void process.stderr.write(`${text}\n`);
 
-/** Runs a program in this process, and sets the exit code. `run` must not reject. */
+/** Runs a program in this process and sets the exit status. `run` must not reject. */
 export async function runInProcess(run: (world: World) => Promise<ExitCode>): Promise<void> {
   const code = await run(processWorld());
-  // process.exit() would lose output that is still on its way into a pipe.
+  // process.exit() would drop output that has not yet been flushed to a pipe.
   process.exitCode = outputCode ?? code;
 }

@@ -1,4 +1,4 @@
-/** Tests the commands for users and roles, and logins. This server and a real etcd must give the same. */
+/** Tests authentication and the user and role commands. This server and a real etcd must behave the same. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import path from "node:path";
@@ -14,7 +14,7 @@ import { askerOf, QUICK_AUTH, startCommand } from "./test/auth-commands.ts";
 import { run } from "./test/world.ts";
 
 const PROGRAMS = ["ours", ...ETCDS.filter(({ version }) => version === "3.7").map(({ program }) => program)];
-/** util-linux's `script` gives a program a terminal. */
+/** util-linux's `script` runs a program in a pseudoterminal. */
 const NO_TERMINAL = /util-linux/.test(String(spawnSync("script", ["--version"]).stdout)) ? false : "there is no script(1)";
 
 for (const program of PROGRAMS) {
@@ -24,7 +24,7 @@ for (const program of PROGRAMS) {
     const root = askerOf(address, "root:top");
     const alice = askerOf(address, "alice:wonder land");
 
-    await context.test("they are added, shown and changed while auth is off, when a login does no harm", async () => {
+    await context.test("they can be added, shown and changed while auth is disabled, when credentials are harmless", async () => {
       await nobody.says("auth status", /^auth is off, at revision \d+\n$/);
       await nobody.fails("auth enable", EXIT.refused, /there is no user root: add it first/);
       await nobody.says("user add root:top", "user root is added\n");
@@ -63,7 +63,7 @@ for (const program of PROGRAMS) {
       await root.says("role list -o json", '["app","root"]\n');
     });
 
-    await context.test("a command gets the rights of its user, and a refusal says that nothing was done", async () => {
+    await context.test("a command runs with its user's permissions, and a denial says that nothing was done", async () => {
       await nobody.says("put app/k --user alice", /^revision/, { stdin: "wonder land\nthe value" });
       await alice.says("get app/k --raw", "the value");
       await alice.fails("put other v", EXIT.refused, /permission denied\n$/);
@@ -81,7 +81,7 @@ for (const program of PROGRAMS) {
       await nobody.fails("get app/k --token junk", EXIT.refused, /invalid auth token/);
     });
 
-    await context.test("the commands of an operator work", async () => {
+    await context.test("operator commands work", async () => {
       for (const each of [nobody, alice, root]) await each.says("endpoint health", /is healthy/);
       await alice.says("status", /keys +this user may not count them/);
       await root.says("status", /keys +1\n/);
@@ -90,7 +90,7 @@ for (const program of PROGRAMS) {
       assert.match((await alice.ask("check perf --seconds 1 --clients 2 --prefix app/perf/")).stdout, /; 0 failed\n$/);
     });
 
-    await context.test("a password that is typed at a terminal is not shown", { skip: NO_TERMINAL }, async () => {
+    await context.test("a password typed at a terminal is not echoed", { skip: NO_TERMINAL }, async () => {
       const main = fileURLToPath(new URL("main.js", import.meta.url));
       const command = `"${process.execPath}" "${main}" get app/k --user alice --endpoints ${address}`;
       const typed = new Program(context, ["-qec", command, "/dev/null"], { command: ["script"] });
@@ -100,7 +100,7 @@ for (const program of PROGRAMS) {
       assert.equal(typed.stdout.replaceAll("\r", ""), "password of alice:\napp/k\nthe value\n");
     });
 
-    await context.test("a command ends although the pipe of its password stays open, and can read on from it", async () => {
+    await context.test("a command exits even if its password pipe stays open, and can read further input from it", async () => {
       const login = ["--user", "alice", "--endpoints", address];
       const [get, put] = ["get", "put"].map((name) => new Program(context, [name, "app/k", ...login]));
       for (const each of [get, put]) each!.child.stdin?.write("wonder land\n");
@@ -110,27 +110,30 @@ for (const program of PROGRAMS) {
       await alice.says("get app/k -o json", /"value":"the value".*"version":2/);
     });
 
-    await context.test("a lock logs in again when its token has ended, and is lost with its right", async () => {
-      const lock = startCommand(context, alice, "lock app/l --ttl 2");
-      await lock.printed(/app\/l\//);
-      // Setting a password ends the user's tokens, even if it is the same password.
-      await root.says("user passwd alice", "user alice has a new password\n", { stdin: "wonder land" });
-      const [, lease = ""] = /app\/l\/([0-9a-f]+)/.exec(lock.stdout()) ?? [];
-      const kept = startCommand(context, alice, `lease keep-alive ${lease}`);
-      await kept.printed(/renewed/);
-      await root.says("user passwd alice", /new password/, { stdin: "wonder land" });
-      await kept.printed(/(renewed.*\n){3}/);
-      assert.equal(lock.isRunning(), true);
-      await root.says("user revoke-role alice app", "user alice no longer has the role app\n");
-      const [lost, refused] = await Promise.all([lock.ended, kept.ended]);
-      assert.deepEqual([lost.code, refused.code], [EXIT.refused, EXIT.refused]);
-      assert.match(lost.stderr, /app\/l was lost: its lease may not be renewed: etcdserver: permission denied/);
-      assert.match(refused.stderr, /permission denied/);
-    });
+    await context.test(
+      "a lock reauthenticates when its token is invalidated, and is lost when its permission is revoked",
+      async () => {
+        const lock = startCommand(context, alice, "lock app/l --ttl 2");
+        await lock.printed(/app\/l\//);
+        // Setting a password invalidates the user's tokens, even if the password is unchanged.
+        await root.says("user passwd alice", "user alice has a new password\n", { stdin: "wonder land" });
+        const [, lease = ""] = /app\/l\/([0-9a-f]+)/.exec(lock.stdout()) ?? [];
+        const kept = startCommand(context, alice, `lease keep-alive ${lease}`);
+        await kept.printed(/renewed/);
+        await root.says("user passwd alice", /new password/, { stdin: "wonder land" });
+        await kept.printed(/(renewed.*\n){3}/);
+        assert.equal(lock.isRunning(), true);
+        await root.says("user revoke-role alice app", "user alice no longer has the role app\n");
+        const [lost, refused] = await Promise.all([lock.ended, kept.ended]);
+        assert.deepEqual([lost.code, refused.code], [EXIT.refused, EXIT.refused]);
+        assert.match(lost.stderr, /app\/l was lost: its lease may not be renewed: etcdserver: permission denied/);
+        assert.match(refused.stderr, /permission denied/);
+      },
+    );
 
-    // An etcd lets a stream keep the rights with which it has begun.
+    // In etcd, a stream keeps the permissions that it started with.
     if (program === "ours") {
-      await context.test("a watch and the listener of an election end with their right", async () => {
+      await context.test("a watch and an election observer stop when their permission is revoked", async () => {
         await root.says("user grant-role alice app", /has the role/);
         const leader = startCommand(context, root, "elect app/e first");
         const followers = ["watch app/k --rev 1", "elect app/e --listen"].map((each) => startCommand(context, alice, each));
@@ -143,7 +146,7 @@ for (const program of PROGRAMS) {
       });
     }
 
-    await context.test("auth is turned off again", async () => {
+    await context.test("auth can be disabled again", async () => {
       await root.says("role delete app", "role app is deleted\n");
       await root.says("auth disable -o json", '{"enabled":false}\n');
       await nobody.says("get app/k --raw", "the value");
@@ -151,7 +154,7 @@ for (const program of PROGRAMS) {
   });
 }
 
-test("a watch, a lock and a listener go on when their streams end with their tokens", { timeout: 60_000 }, async (context) => {
+test("a watch, a lock and an observer continue when token expiry closes their streams", { timeout: 60_000 }, async (context) => {
   const flags = [...QUICK_AUTH, "--auth-token-ttl", "1", "--auth-token-ends-streams"];
   const [address = ""] = (await Servers.start(context, "ours", 1, { flags: () => flags })).addresses;
   const root = askerOf(address, "root:top");
@@ -168,7 +171,7 @@ test("a watch, a lock and a listener go on when their streams end with their tok
   await listener!.printed(/^e\/\w+\nfirst\ne\/\w+\n\n$/);
 });
 
-test("the prompt of dev logs in too", { timeout: 60_000 }, async () => {
+test("the dev prompt also authenticates", { timeout: 60_000 }, async () => {
   const typed = ["user add root:top", "auth enable", "put k refused", "put k v --user root:top", "history k --user root:top"];
   const { stdout, stderr } = await run(["dev", "--nodes", "1", "--port", "0"], { stdin: `${typed.join("\n")}\n` });
   assert.match(stdout, /value\n2 +put +root +v\n$/);

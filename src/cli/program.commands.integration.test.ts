@@ -1,6 +1,6 @@
 /**
- * Tests every command that talks to a server, against a real `d-engine serve`: its output as text
- * and as JSON, and its exit code.
+ * Tests the text output, JSON output and exit status of every client command against a real
+ * `d-engine serve`.
  */
 import assert from "node:assert/strict";
 import { readdirSync, readFileSync, statSync, writeFileSync } from "node:fs";
@@ -21,8 +21,8 @@ before(async () => {
   server = await startServer(owner);
 });
 after(async () => {
-  // The processes end one after the other, the last one first. So each has ended before its
-  // directory is removed.
+  // Clean up sequentially in reverse order, so that each process exits before its directory is
+  // removed.
   // oxlint-disable-next-line no-await-in-loop -- see above
   for (const end of ends) await end();
 });
@@ -30,7 +30,7 @@ after(async () => {
 const ask = (args: readonly string[], options: RunOptions = {}): Promise<Ran> =>
   run(args, { ...options, environment: { D_ENGINE_ENDPOINTS: server.address, ...options.environment } });
 
-/** Runs a command and checks its output as text, and its exit code. */
+/** Runs a command and checks its text output and exit status. */
 async function says(
   args: readonly string[],
   stdout: string | RegExp,
@@ -52,13 +52,13 @@ async function json(args: readonly string[], code: number = EXIT.done, options: 
 
 const revision = async (): Promise<number> => (await json(["get", "--all", "--count-only"])).revision as number;
 
-test("status says that a cluster is new and empty, until the first write", async () => {
+test("status reports a cluster as new and empty until the first write", async () => {
   await says(["status"], /^cluster +[0-9a-f]{16}, new and empty\n/);
   await ask(["put", "first", "1"]);
   await says(["status"], /^cluster +[0-9a-f]{16}\n/);
 });
 
-test("put and get print text and JSON, and get ends with the exit code 1 for a missing key", async () => {
+test("put and get print text and JSON, and get exits with status 1 for a missing key", async () => {
   await says(["put", "p/a", "größe"], /^revision \d+\n$/);
   const at = await revision();
   await says(["get", "p/a"], "p/a\ngröße\n");
@@ -85,7 +85,7 @@ test("put and get print text and JSON, and get ends with the exit code 1 for a m
   await says(["--output", "json", "get", "p/a", "--count-only"], /^\{"count":1,/, EXIT.done);
 });
 
-test("values that are not text come from standard input, and are printed marked, or unchanged with --raw", async () => {
+test("binary values are read from standard input and printed marked, or verbatim with --raw", async () => {
   const value = Uint8Array.from({ length: 256 }, (_, i) => i);
   await says(["put", "bin/a"], /^revision/, EXIT.done, { stdin: value });
   assert.deepEqual([...(await ask(["get", "bin/a", "--raw"])).bytes], [...value]);
@@ -101,7 +101,7 @@ test("values that are not text come from standard input, and are printed marked,
   await says(["get", "bin/", "--prefix", "--raw"], "", EXIT.usage);
 });
 
-test("get reads intervals, with an order, a limit, a count or a past revision", async () => {
+test("get reads ranges with an order, a limit, a count or a past revision", async () => {
   for (const [key, value] of [
     ["r/1", "c"],
     ["r/2", "a"],
@@ -125,7 +125,7 @@ test("get reads intervals, with an order, a limit, a count or a past revision", 
   assert.match(future.stderr, /future revision/);
 });
 
-test("get prints more than one page, all of the same revision", async () => {
+test("get prints multiple pages at a single revision", async () => {
   const lines = Array.from({ length: 2_500 }, (_, i) => `many/${String(i).padStart(5, "0")}`);
   for (let i = 0; i < lines.length; i += 100)
     // oxlint-disable-next-line no-await-in-loop -- few, and in order
@@ -140,7 +140,7 @@ test("get prints more than one page, all of the same revision", async () => {
   await says(["del", "many/", "--prefix"], "2500\n");
 });
 
-test("del prints how many keys it has deleted, and which", async () => {
+test("del prints how many keys it deleted, and which", async () => {
   for (const key of ["d/1", "d/2", "d/3"]) await ask(["put", key, "v"]);
   await says(["del", "d/1"], "1\n");
   await says(["del", "d/1"], "0\n", EXIT.no);
@@ -149,7 +149,7 @@ test("del prints how many keys it has deleted, and which", async () => {
   assert.deepEqual([deleted, prevKvs.length, prevKvs[0].key], [1, 1, "d/3"]);
 });
 
-test("txn prints whether the comparisons hold, and the results of each kind of operation", async () => {
+test("txn prints whether the comparisons succeeded and the result of each kind of operation", async () => {
   await ask(["put", "t/a", "1"]);
   const stdin = 'value("t/a") = "1"\nmod("t/a") > 0\n\nput t/a 2\nget t/a\ndel t/none\n\nget t/a\n';
   await says(["txn"], "SUCCESS\n\nOK\n\nt/a\n2\n\n0\n", EXIT.done, { stdin });
@@ -162,7 +162,7 @@ test("txn prints whether the comparisons hold, and the results of each kind of o
   assert.equal((await ask(["txn"], { stdin: Uint8Array.of(255) })).code, EXIT.usage);
 });
 
-test("leases can be granted, listed, shown, renewed and revoked, and a missing lease gives the exit code 1", async () => {
+test("leases can be granted, listed, shown, renewed and revoked, and a missing lease exits with status 1", async () => {
   const { id, ttlSeconds } = await json(["lease", "grant", "60"]);
   assert.match(id, /^[0-9a-f]{16}$/);
   assert.equal(ttlSeconds, 60);
@@ -228,7 +228,7 @@ test("watch prints past and new changes as text and JSON, and can run a command 
   assert.match(absent.stderr, /ENOENT/);
 });
 
-test("the command of a watch gets zero bytes and large values", async () => {
+test("a watch's command receives NUL bytes and large values", async () => {
   const start = await revision();
   const value = new Uint8Array(300_000).fill(120);
   await ask(["put", "w/zero"], { stdin: Uint8Array.of(0, 1) });
@@ -247,7 +247,7 @@ test("the command of a watch gets zero bytes and large values", async () => {
   assert.deepEqual([told.code, told.stderr], [EXIT.done, ""]);
 });
 
-test("watch refuses a compacted revision, and ends without an error when it gets a signal", async () => {
+test("watch rejects a compacted revision and exits cleanly on a signal", async () => {
   await ask(["put", "w/c", "1"]);
   await ask(["put", "w/c", "2"]);
   const at = await revision();
@@ -269,7 +269,7 @@ test("watch refuses a compacted revision, and ends without an error when it gets
   assert.deepEqual([code, stdout], [EXIT.done, "PUT\nw/live\nnow\n"]);
 });
 
-test("tree and locks show the keys and the locks that exist", async () => {
+test("tree and locks list existing keys and locks", async () => {
   for (const key of ["tree/a/b", "tree/a/c", "tree/d", "tree//e"]) await ask(["put", key, ""]);
   await says(["tree", "tree/"], "└─ tree/\n   ├─ /\n   │  └─ e\n   ├─ a/\n   │  ├─ b\n   │  └─ c\n   └─ d\n");
   assert.deepEqual(await json(["tree", "tree/"]), { "tree/": { "/": { e: {} }, "a/": { b: {}, c: {} }, d: {} } });
@@ -285,7 +285,7 @@ test("tree and locks show the keys and the locks that exist", async () => {
   await ask(["lease", "revoke", id as string]);
 });
 
-test("tree shows a key with very many slashes without a stack overflow", async () => {
+test("tree prints a deeply nested key without a stack overflow", async () => {
   const stdin = `\nput "slashes${"/".repeat(20_000)}" x\n`;
   await says(["txn"], /^SUCCESS/, EXIT.done, { stdin });
   await says(["tree", "slashes"], /^└─ slashes\//);
@@ -293,7 +293,7 @@ test("tree shows a key with very many slashes without a stack overflow", async (
   await ask(["del", "slashes", "--prefix"]);
 });
 
-test("the commands for members, endpoints and status show a single member, which leads", async () => {
+test("the member, endpoint and status commands show a single member as leader", async () => {
   const [member] = await json(["member", "list"]);
   assert.equal(member.name, "default");
   assert.deepEqual(member.clientUrls, [`http://${server.address}`]);
@@ -325,7 +325,7 @@ test("the commands for members, endpoints and status show a single member, which
   assert.deepEqual(whole.featureLevels, { cluster: 2, newest: 2, heldBackBy: [] });
 });
 
-test("member list --watch shows the members again when one of them has changed", { timeout: 30_000 }, async () => {
+test("member list --watch reprints the list when a member changes", { timeout: 30_000 }, async () => {
   const [member] = await json(["member", "list"]);
   const stop = new AbortController();
   const tables: string[] = [];
@@ -357,7 +357,7 @@ test("snapshot save writes a complete file or none", async (context) => {
   assert.deepEqual([interrupted.code, readdirSync(directory)], [EXIT.unavailable, ["backup"]]);
 });
 
-test("serve starts a new cluster with the directory that snapshot restore has made", { timeout: 60_000 }, async (context) => {
+test("serve starts a new cluster from the directory created by snapshot restore", { timeout: 60_000 }, async (context) => {
   const directory = temporaryDirectory(context);
   const file = path.join(directory, "backup");
   await ask(["put", "kept", "yes"]);
@@ -365,7 +365,7 @@ test("serve starts a new cluster with the directory that snapshot restore has ma
   await ask(["put", "kept", "no"]);
   const old = await revision();
   const dataDir = path.join(directory, "data");
-  // These options are those of etcd's own command.
+  // These flags come from etcd's equivalent command.
   const etcds = ["--mark-compacted", "--initial-cluster-token", "t", "--initial-advertise-peer-urls", "http://127.0.0.1:2380"];
   const restored = await json(["snapshot", "restore", file, "--data-dir", dataDir, "--bump-revision", "1000", ...etcds]);
   assert.equal(restored.revision, old - 1 + 1000);
@@ -378,7 +378,7 @@ test("serve starts a new cluster with the directory that snapshot restore has ma
   assert.notEqual(clusters[0], clusters[1]);
 });
 
-test("members are added and removed, and changes that are refused end with the exit code 4", async () => {
+test("members are added and removed, and rejected changes exit with status 4", async () => {
   const added = await json(["member", "add", "http://10.0.0.2:2380", "--learner"]);
   const { id } = (added as readonly { readonly id: string; readonly name: string }[]).find(({ name }) => name === "")!;
   for (const [what = "", ...args] of [
@@ -402,7 +402,7 @@ test("check perf deletes its keys even if it is interrupted", async () => {
   await says(["get", "d-engine/check-perf/", "--prefix", "--count-only"], "0\n");
 });
 
-test("a signal ends the wait for standard input, and input that is too large is refused", async () => {
+test("a signal interrupts the wait for standard input, and oversized input is rejected", async () => {
   const controller = new AbortController();
   const waiting = ask(["put", "in/a"], { signal: controller.signal, stdin: new Readable({ read() {} }) });
   controller.abort();
@@ -419,11 +419,11 @@ test("a signal ends the wait for standard input, and input that is too large is 
   await says(["get", "in/a"], "", EXIT.no);
 });
 
-test("check perf prints the speed, and deletes its keys", async () => {
+test("check perf prints its measurements and deletes its keys", async () => {
   const ran = await ask(["check", "perf", "--seconds", "1", "--clients", "4", "-o", "json"]);
   const found = JSON.parse(ran.stdout) as Readonly<Record<string, unknown>>;
   assert.ok((found["writesPerSecond"] as number) > 0 && found["failures"] === 0, ran.stdout);
-  // The speed of this machine does not matter here. The verdict and the exit code must agree.
+  // Whatever this machine's speed, the verdict and the exit status must agree.
   assert.equal(ran.code, found["pass"] === true ? EXIT.done : EXIT.no);
   await says(["get", "d-engine/check-perf/", "--prefix", "--count-only"], "0\n");
   await ask(["put", "d-engine/check-perf/mine", "x"]);
@@ -432,7 +432,7 @@ test("check perf prints the speed, and deletes its keys", async () => {
   await says(["del", "d-engine/check-perf/mine"], "1\n");
 });
 
-test("a command ends with the exit code 3 if no server answers", async (context) => {
+test("a command exits with status 3 if no server responds", async (context) => {
   for (const args of [
     ["get", "a"],
     ["put", "a", "b"],
@@ -455,7 +455,7 @@ test("a command ends with the exit code 3 if no server answers", async (context)
   assert.equal(slow.code, EXIT.unavailable, "the request was never sent, because the other side is not a server");
 });
 
-test("if a server accepts a call and does not answer, a write ends with the exit code 5 and a read with 3, also after a signal", async (context) => {
+test("if a server accepts a call but never responds, a write exits with status 5 and a read with 3, even on a signal", async (context) => {
   const codec = (bytes: Uint8Array): Uint8Array => bytes;
   const codecs = { encodeRequest: codec, decodeRequest: codec, encodeResponse: codec, decodeResponse: codec };
   const controller = new AbortController();
@@ -483,7 +483,7 @@ test("if a server accepts a call and does not answer, a write ends with the exit
   ]);
 });
 
-test("invalid endpoints, certificates and times are usage errors", async () => {
+test("invalid endpoints, certificates and durations are usage errors", async () => {
   const file = path.join(server.directory, "empty.pem");
   writeFileSync(file, "");
   for (const args of [

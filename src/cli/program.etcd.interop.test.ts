@@ -1,4 +1,4 @@
-/** Tests the commands against a real etcd. They must need nothing that etcd does not have. */
+/** Tests the commands against a real etcd, to ensure that they rely on no extensions. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import path from "node:path";
@@ -11,7 +11,7 @@ import { run, type Ran, type RunOptions } from "./test/world.ts";
 const NO_ETCD = spawnSync("etcd", ["--version"]).status === 0 ? false : "there is no etcd on this machine";
 
 test(
-  "the commands for keys, watches, transactions, leases, locks, elections and health work with a real etcd",
+  "the key, watch, transaction, lease, lock, election and health commands work with a real etcd",
   { timeout: 60_000, skip: NO_ETCD },
   async (context) => {
     const directory = temporaryDirectory(context);

@@ -1,7 +1,4 @@
-/**
- * Tests the help of the program. docs/cli.md is made from it, and each way to ask for help must
- * show it.
- */
+/** Tests the CLI help: docs/cli.md is generated from it, and every way of requesting help must show it. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
@@ -19,7 +16,7 @@ const block = (text: string): string => `\`\`\`text\n${text.trimEnd()}\n\`\`\`\n
 
 const code = (names: readonly string[]): string => names.map((name) => `\`${name}\``).join(", ");
 
-/** Returns the settings that change nothing, in one row for each reason. */
+/** Returns the ignored settings, one row per reason. */
 function idleRows(): string {
   const reasons = new Map<string, string[]>();
   for (const { name, without, isStrict } of SETTINGS)
@@ -61,7 +58,7 @@ bytes are \`{"base64": "..."}\`.
 
 \`lock NAME COMMAND...\` ends with the code of its command.
 
-Commands that talk to a server also work with etcd, and [log in](auth.md#how-a-command-logs-in) if auth is on. You can write the options that all commands share before the command. If a command line begins with a setting of the
+Commands that talk to a server also work with etcd, and [log in](auth.md#from-the-cli) if auth is on. You can write the options that all commands share before the command. If a command line begins with a setting of the
 server, \`serve\` runs, as with etcd's own program.
 
 ${block(overview())}
@@ -87,9 +84,9 @@ These settings are refused, unless they have no value or the value in the second
 ${refusedRows()}`;
 }
 
-test("docs/cli.md shows the program's own help", () => assertGolden("docs/cli.md", page()));
+test("docs/cli.md matches the CLI help", () => assertGolden("docs/cli.md", page()));
 
-test("no line of the help is too long, and each command has a description", () => {
+test("no help line is too long, and every command has a description", () => {
   for (const { spec } of commands) {
     assert.match(spec.summary, /\.$/, spec.name);
     for (const line of helpOf(spec).split("\n")) assert.ok(line.length <= 170, `${spec.name}: ${line}`);
@@ -100,7 +97,7 @@ test("no line of the help is too long, and each command has a description", () =
   }
 });
 
-test("the help is printed for --help and -h anywhere, for help COMMAND, and for the first word of several commands", async () => {
+test("help is printed for --help or -h in any position, for help COMMAND, and for a command group", async () => {
   const put = helpOf(commands.find(({ spec }) => spec.name === "put")!.spec);
   for (const args of [
     ["put", "--help"],
@@ -115,7 +112,7 @@ test("the help is printed for --help and -h anywhere, for help COMMAND, and for 
   assert.equal(behind.code, EXIT.unavailable, "an option of the command that the program runs is not for the program");
 });
 
-test("a missing or unknown command prints no output, and the error names a similar one", async () => {
+test("a missing or unknown command prints nothing to stdout, and the error suggests a similar one", async () => {
   assert.deepEqual(await run([]).then(({ code, stdout }) => [code, stdout]), [EXIT.usage, ""]);
   for (const [args, message] of [
     [["pot"], /no command "pot"; did you mean put\?/],
@@ -134,7 +131,7 @@ test("a missing or unknown command prints no output, and the error names a simil
   }
 });
 
-test("version prints the versions of the package and of etcd's API", async () => {
+test("version prints the package version and the etcd API version", async () => {
   const manifest = JSON.parse(readFileSync(new URL("../../package.json", import.meta.url), "utf8")) as {
     readonly version: string;
   };

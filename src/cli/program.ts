@@ -1,6 +1,6 @@
 /**
- * The program without its process. It finds the command that a command line names, runs it, and
- * reports how it ended.
+ * The CLI, independent of the process: finds the command on a command line, runs it and reports the
+ * outcome.
  */
 import { commands } from "./commands/index.ts";
 import { versionText } from "./commands/version.ts";
@@ -12,10 +12,7 @@ import { withPassword } from "./login.ts";
 import { REMOTE_OPTIONS } from "./remote.ts";
 import { reportFailure, runCommand } from "./run-command.ts";
 
-/**
- * Runs one command line. Never rejects. An error is reported on standard error and by the exit
- * code.
- */
+/** Runs one command line. Never rejects: errors are reported on stderr and through the exit status. */
 export async function runProgram(args: readonly string[], world: World): Promise<ExitCode> {
   try {
     const [first] = args;
@@ -39,7 +36,7 @@ export async function runProgram(args: readonly string[], world: World): Promise
   }
 }
 
-/** Moves the options that all commands share behind the command, if they stand before it. */
+/** Moves any leading global options to after the command name. */
 function commandFirst(args: readonly string[]): readonly string[] {
   const common = new Map<string, OptionSpec>();
   for (const option of [...REMOTE_OPTIONS, OUTPUT_OPTION]) {
@@ -59,14 +56,14 @@ function commandFirst(args: readonly string[]): readonly string[] {
 
 const isTwoWords = (args: readonly string[]): boolean => commands.some(({ spec }) => spec.name === args.slice(0, 2).join(" "));
 
-/** Commands of etcdctl that have another name here, or that are not needed. */
+/** etcdctl commands that have a different name here or are unnecessary. */
 const ETCDCTLS: Readonly<Record<string, string>> = {
   compaction: "here it is compact",
   defrag: "space that compaction frees is given back by itself",
   alarm: "status shows alarms, and each ends by itself when its cause does",
 };
 
-/** Finds the command with the longest name that the words begin with. */
+/** Finds the command whose name is the longest prefix of the arguments. */
 function findCommand(args: readonly string[]): { readonly command: ProgramCommand; readonly rest: readonly string[] } {
   for (const length of [2, 1]) {
     const name = args.slice(0, length).join(" ");
@@ -90,10 +87,7 @@ function findCommand(args: readonly string[]): { readonly command: ProgramComman
   );
 }
 
-/**
- * Returns the help of one command, of all commands that begin with a word, or of the program.
- * Throws ExitError (usage).
- */
+/** Returns the help for one command, a command group or the whole CLI. Throws ExitError (usage). */
 function helpFor(words: readonly string[]): string {
   if (words.length === 0) return overview();
   const name = words.join(" ");
@@ -101,7 +95,7 @@ function helpFor(words: readonly string[]): string {
   return within.length === 0 ? helpOf(findCommand(words).command.spec) : within.map(({ spec }) => helpOf(spec)).join("\n");
 }
 
-/** Returns the help of the program, with a list of all commands. */
+/** Returns the top-level help, which lists all commands. */
 export function overview(): string {
   const width = Math.max(...commands.map(({ spec }) => spec.name.length));
   const lines = commands.map(

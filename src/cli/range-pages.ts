@@ -1,18 +1,18 @@
 /**
- * Reads an interval of any size page by page, all as of one revision. So neither the server nor
- * the program holds all of it at once.
+ * Reads a range of any size page by page at a single revision, so that neither the server nor the
+ * CLI holds all of it in memory.
  */
 import type { ProtoMessage, MessageInit } from "../api/schema/messages.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
 import type { Remote } from "./remote.ts";
 
 const FIRST_PAGE = 100;
-/** This many of the largest values that servers usually accept fit into one answer. */
+/** Page size at which one response still fits the largest values that servers usually accept. */
 const SMALL_PAGE = 16;
 const PAGE_MAX = 1_000;
 const PAGE_BYTES = 8 << 20;
 
-/** Yields the pages in key order. The request may name a revision, but no limit and no order. */
+/** Yields the pages in key order. The request may specify a revision, but not a limit or an order. */
 export async function* pages(
   remote: Remote,
   request: MessageInit<"etcdserverpb.RangeRequest">,
@@ -26,7 +26,7 @@ export async function* pages(
       answer = await remote.call("etcdserverpb.KV", "Range", { ...request, key, limit, revision });
     } catch (error) {
       if (!RpcError.is(error) || error.code !== GrpcStatus.RESOURCE_EXHAUSTED || limit === 1) throw error;
-      // The next keys have larger values than those before.
+      // The next keys have larger values than the previous ones, so shrink the page.
       limit = limit > SMALL_PAGE ? SMALL_PAGE : 1;
       continue;
     }

@@ -1,7 +1,4 @@
-/**
- * The connection to the servers. It uses etcd's services over gRPC, so the commands also work with
- * an etcd.
- */
+/** The CLI's connection to the servers. It speaks etcd's gRPC API, so the commands also work against etcd. */
 import { LOCAL_STATUS_HEADER } from "../api/schema/metadata.ts";
 import { messageOf } from "../errors.ts";
 import { OUTPUT_OPTION, type World } from "./command.ts";
@@ -17,24 +14,24 @@ import { usageError } from "./exit.ts";
 import { LOGIN_OPTIONS, loginOf, type CommandLogin } from "./login.ts";
 import { CommandTokens } from "./tokens.ts";
 
-/** The options of every command that talks to a server. */
+/** Options shared by all commands that contact a server. */
 export const REMOTE_OPTIONS: readonly OptionSpec[] = [
   {
     name: "endpoints",
     kind: "text",
     value: "LIST",
-    help: "Asks one of these servers. Default: D_ENGINE_ENDPOINTS, ETCDCTL_ENDPOINTS, 127.0.0.1:2379",
+    help: "Server endpoints. Default: D_ENGINE_ENDPOINTS, ETCDCTL_ENDPOINTS, 127.0.0.1:2379",
   },
-  { name: "timeout", kind: "text", value: "TIME", help: "Waits this long for one call, such as 300ms or 1m. Default: 5s" },
+  { name: "timeout", kind: "text", value: "TIME", help: "Timeout for each request, such as 300ms or 1m. Default: 5s" },
   {
     name: "cacert",
     kind: "text",
     value: "FILE",
-    help: "Trusts servers that have a certificate of this authority. Default: ETCDCTL_CACERT",
+    help: "CA used to verify server certificates. Default: ETCDCTL_CACERT",
   },
-  { name: "cert", kind: "text", value: "FILE", help: "Shows this certificate to the server. Default: ETCDCTL_CERT" },
-  { name: "key", kind: "text", value: "FILE", help: "The key of --cert. Default: ETCDCTL_KEY" },
-  { name: "insecure-skip-tls-verify", kind: "flag", help: "Trusts any server, whatever certificate it has" },
+  { name: "cert", kind: "text", value: "FILE", help: "TLS client certificate. Default: ETCDCTL_CERT" },
+  { name: "key", kind: "text", value: "FILE", help: "Private key for --cert. Default: ETCDCTL_KEY" },
+  { name: "insecure-skip-tls-verify", kind: "flag", help: "Skip verification of the server certificate" },
   ...LOGIN_OPTIONS,
 ];
 
@@ -59,7 +56,7 @@ export type MethodOf<Service extends keyof Services, Kind extends MethodKind> = 
   [Name in keyof Services[Service]]: Row<Service, Name>[0] extends Kind ? Name : never;
 }[keyof Services[Service]];
 
-/** The client for one or more servers of a cluster. */
+/** A client for one or more servers of a cluster. */
 export class Remote {
   readonly endpoints: readonly string[];
   readonly timeoutMs: number;
@@ -70,7 +67,7 @@ export class Remote {
   constructor(options: {
     readonly endpoints: readonly string[];
     readonly timeoutMs: number;
-    /** Ends the calls that have no signal of their own. */
+    /** Default abort signal for calls that do not pass their own. */
     readonly signal: AbortSignal;
     readonly tls?: ConnectionOptions | undefined;
     readonly login?: CommandLogin | undefined;
@@ -93,8 +90,8 @@ export class Remote {
   }
 
   /**
-   * Makes one call. Rejects with an RpcError. `timeoutMs: Infinity` waits for ever. With
-   * `signal: null` no signal ends the call.
+   * Makes a unary call. Rejects with an RpcError. `timeoutMs: Infinity` disables the timeout, and
+   * `signal: null` makes the call unabortable.
    */
   call<Service extends keyof Services, Name extends MethodOf<Service, "unary"> & string>(
     service: Service,
@@ -114,8 +111,8 @@ export class Remote {
   }
 
   /**
-   * Makes a call that sends one request and has a stream of responses. Throws an RpcError. A watch
-   * tells in a response that its token is refused: `check` sees the first one, and throws that.
+   * Sends one request and yields the stream of responses. Throws an RpcError. A watch reports a
+   * rejected token in-band, so `check` can inspect the first response and throw.
    */
   async *stream<Service extends keyof Services, Name extends MethodOf<Service, "serverStream" | "bidi"> & string>(
     service: Service,
@@ -153,7 +150,7 @@ export class Remote {
   }
 }
 
-/** Makes a client from the options above and the environment. Throws ExitError (usage). */
+/** Creates a client from the options above and the environment. Throws ExitError (usage). */
 export function remoteOf(
   line: CommandLine,
   { environment, signal }: Pick<World, "environment" | "signal">,
@@ -172,7 +169,7 @@ export function remoteOf(
   }
 }
 
-/** Runs `use` with a client that remoteOf() makes, and closes the client at the end. */
+/** Runs `use` with a client from remoteOf(), then closes the client. */
 export async function withRemote<T>(
   line: CommandLine,
   world: World,
@@ -225,5 +222,5 @@ function tlsOf(line: CommandLine, environment: World["environment"]): Connection
   return { ca, cert, key, rejectUnauthorized: !isBlind };
 }
 
-/** The options of a command that asks a server and prints its answer. */
+/** Options for a command that queries a server and prints the response. */
 export const ASKING_OPTIONS: readonly OptionSpec[] = [OUTPUT_OPTION, ...REMOTE_OPTIONS];

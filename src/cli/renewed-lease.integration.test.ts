@@ -1,4 +1,4 @@
-/** Tests that a lock and a watch begin with a server that answers, even if another one is down. */
+/** Tests that a lock or watch starts on a responsive server even if another one is down. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Engine } from "../index.ts";
@@ -8,7 +8,7 @@ import { EXIT } from "./exit.ts";
 import { freePorts } from "../host/node-free-ports.ts";
 import { run } from "./test/world.ts";
 
-test("lock asks another server if the first ends without an answer", { timeout: 30_000 }, async (context) => {
+test("lock tries another server if the first goes down without responding", { timeout: 30_000 }, async (context) => {
   const engine = await Engine.open({ dataDir: "memory:" });
   const [other = 0] = await freePorts(1);
   let server: Promise<Server> | undefined;
@@ -33,7 +33,7 @@ test("lock asks another server if the first ends without an answer", { timeout: 
   assert.deepEqual([code, stderr, asked], [EXIT.done, "", 1]);
 });
 
-test("watch asks another server if the first ends before the watch has begun", { timeout: 30_000 }, async (context) => {
+test("watch tries another server if the first goes down before the watch starts", { timeout: 30_000 }, async (context) => {
   const engine = await Engine.open({ dataDir: "memory:" });
   await engine.put("k", "v");
   const [other = 0] = await freePorts(1);

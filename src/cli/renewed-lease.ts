@@ -1,9 +1,9 @@
 /**
- * A lease that this process renews while it holds a lock or leads an election.
+ * A lease that this process keeps alive while it holds a lock or leads an election.
  *
- * The process must notice that the lease is lost before another process can get it. So it gives
- * the lease up when a tenth of the time to live is left. That time counts from the moment at which
- * the last successful renewal was sent.
+ * The process must detect the loss before another process can take over, so it abandons the lease
+ * when a tenth of the TTL remains. The TTL is measured from when the last successful keep-alive was
+ * sent.
  */
 import { messageOf } from "../errors.ts";
 import { RpcError, GrpcStatus } from "../rpc/index.ts";
@@ -14,25 +14,25 @@ import { pause } from "./pause.ts";
 import type { Remote } from "./remote.ts";
 import { withTimeLimit } from "./time-limit.ts";
 
-/** The option of every command that holds something. */
+/** The TTL option of commands that hold a lock or leadership. */
 export const TTL_OPTION: OptionSpec = {
   name: "ttl",
   kind: "number",
   value: "SECONDS",
-  help: "Lets others take over this long after this process has died. Default: 10",
+  help: "Lease TTL: how long after this process dies another can take over. Default: 10",
 };
 
 const TTL_SECONDS = 10;
 const RETRY_MS = 200;
 const LOST_MS = 500;
 const NOT_RENEWED = "its lease could not be renewed in time";
-/** The lease is given up when this share of its time to live is left. */
+/** Remaining fraction of the TTL at which the lease is abandoned. */
 const GIVEN_UP_EARLY = 0.1;
 
-/** The lease that this file describes. It ends by release(), by a signal, or when it is lost. */
+/** A kept-alive lease. It ends on release(), on a signal, or when it is lost. */
 export class RenewedLease {
   readonly lease: string;
-  /** Aborts at a signal, or when the lease is lost. */
+  /** Aborts on a signal or when the lease is lost. */
   readonly signal: AbortSignal;
   /** Resolves when `signal` aborts. */
   readonly ended: Promise<void>;
@@ -53,8 +53,8 @@ export class RenewedLease {
   }
 
   /**
-   * Makes the lease and begins to renew it. Throws ExitError (usage) if `seconds` is too small.
-   * Rejects as LeaseGrant does.
+   * Grants the lease and starts keeping it alive. Throws ExitError (usage) if `seconds` is too
+   * small, and otherwise fails like LeaseGrant.
    */
   static async begin(remote: Remote, world: World, seconds: number = TTL_SECONDS): Promise<RenewedLease> {
     if (seconds < 1) throw usageError("--ttl must be a whole number of seconds, at least 1");
@@ -70,27 +70,24 @@ export class RenewedLease {
     return this.#loss !== undefined;
   }
 
-  /** Returns the error that says why the lock or the election with this name was lost. */
+  /** Returns the error explaining why the named lock or election was lost. */
   lost(name: string): ExitError {
     return new ExitError(EXIT.refused, `${name} was lost: ${this.#loss ?? NOT_RENEWED}`);
   }
 
-  /** Returns the milliseconds until others may take over. */
+  /** Milliseconds until another process may take over. */
   get remainingMs(): number {
     return Math.max(0, this.#expiresAt - performance.now());
   }
 
-  /**
-   * Returns the milliseconds until this process gives the lease up. 0 means that it must do so
-   * now.
-   */
+  /** Milliseconds until this process must abandon the lease; 0 means now. */
   get #keptMs(): number {
     return Math.max(0, this.#expiresAt - GIVEN_UP_EARLY * this.#ttlMs - performance.now());
   }
 
   /**
-   * Repeats a call until a server answers it. While the lease lives, the loss of a server does not
-   * matter. It is safe to repeat calls that belong to one lease.
+   * Retries a call until a server responds, since losing a server is harmless while the lease is
+   * alive. Calls tied to one lease are safe to retry.
    */
   async ask<T>(call: () => Promise<T>): Promise<T> {
     for (;;) {
@@ -103,11 +100,11 @@ export class RenewedLease {
     }
   }
 
-  /** Revokes the lease. Never rejects: if no server can be told, the lease ends by itself. */
+  /** Revokes the lease. Never rejects: if no server is reachable, the lease simply expires. */
   async release(): Promise<void> {
     this.#released.abort();
-    // No server has answered while there was time. So this process does not wait as long once more
-    // before it ends.
+    // If the lease was lost, no server responded in time, so don't wait out another full timeout
+    // before exiting.
     const timeoutMs = this.isLost ? LOST_MS : this.#remote.timeoutMs;
     await this.#remote
       .call("etcdserverpb.Lease", "LeaseRevoke", { ID: this.lease }, { signal: null, timeoutMs })
@@ -142,8 +139,8 @@ export class RenewedLease {
 }
 
 /**
- * Makes a lease. If a server is lost before it answers, another one is asked. If the first one had
- * made a lease, it ends by itself.
+ * Grants a lease, retrying on another server if one is lost before it responds. Any lease granted
+ * by the earlier attempt expires on its own.
  */
 async function grant(
   remote: Remote,
@@ -158,7 +155,7 @@ async function grant(
       const { ID, TTL } = await remote.call("etcdserverpb.Lease", "LeaseGrant", { TTL: seconds });
       return { ID, TTL, grantedAt };
     } catch (error) {
-      // If no server was there from the beginning, the error is reported at once.
+      // Fail fast if no server was ever reachable.
       hasBegun ||= RpcError.is(error) && error.mayHaveRun;
       if (!RpcError.is(error) || error.code !== GrpcStatus.UNAVAILABLE || !hasBegun || performance.now() > until) throw error;
       await pause(RETRY_MS, signal);
@@ -167,8 +164,8 @@ async function grant(
 }
 
 /**
- * Renews a lease once, and resolves with its time to live in seconds. 0 means that the lease is
- * gone. Rejects if there is no answer in time.
+ * Sends one keep-alive and resolves with the TTL in seconds, or 0 if the lease is gone. Rejects on
+ * timeout.
  */
 export async function renew(remote: Remote, lease: string, timeoutMs: number, signal: AbortSignal): Promise<number> {
   const limited = withTimeLimit(signal, Math.max(1, timeoutMs));

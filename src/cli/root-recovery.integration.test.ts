@@ -1,4 +1,4 @@
-/** Tests which files a server takes as a proof of access to its disk. */
+/** Tests which files a server accepts as proof of access to its disk. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { chmodSync, chownSync, linkSync, readdirSync, renameSync, rmSync, symlinkSync, utimesSync, writeFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import { temporaryDirectory } from "./test/processes.ts";
 
 const hash = `$2a$04$${"a".repeat(53)}`;
 
-test("a request of auth recover counts once, and only if it is a fresh file of the server's user alone", async (context) => {
+test("an auth recover request is honored once, and only if the file is fresh and private to the server's user", async (context) => {
   const directory = temporaryDirectory(context);
   const file = path.join(directory, "auth-recovery.request");
   const elsewhere = (): string => path.join(temporaryDirectory(context), "file");
@@ -34,7 +34,7 @@ test("a request of auth recover counts once, and only if it is a fresh file of t
     [replaceByPipe, /no small, plain file/],
     [moveAndLink, /ELOOP/],
   ];
-  // Only the system's root can give a file away.
+  // Only the OS root user can change a file's owner.
   if (process.geteuid?.() === 0) flaws.push([() => chownSync(file, 1, 1), /belongs to the user 1/]);
   for (const [spoil, reason] of flaws) {
     await leaveRecoveryRequest(directory, { hash });

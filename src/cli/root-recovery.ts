@@ -1,10 +1,11 @@
 /**
- * Lets somebody who has access to a member's disk in again. `auth recover` leaves a request in the
- * data directory, and `serve` looks for it. The server makes the change through the log, as the
- * trusted application, so all members stay equal. Nothing of this can be reached over the network.
+ * Restores root access for an operator who can write to a member's disk. `auth recover` drops a
+ * request file in the data directory, which `serve` polls for. The server applies the change
+ * through the Raft log as the trusted application, so members stay consistent. None of this is
+ * reachable over the network.
  *
- * The request needs no secret, because the owner of its file proves the access. A person who may
- * write files as the server's user could replace all data anyway.
+ * The request needs no secret because file ownership proves access: anyone who can write files as
+ * the server's user could replace all the data anyway.
  */
 import { constants } from "node:fs";
 import { open, readFile, rename, rm, stat, unlink } from "node:fs/promises";
@@ -15,19 +16,19 @@ import { parsedFields, parseAsciiJson } from "../core/kv/accounts/ascii-json.ts"
 const REQUEST = "auth-recovery.request";
 const ANSWER = "auth-recovery.answer";
 const REQUEST_BYTES_MAX = 1_024;
-/** An older request is refused. It may have come back with a copy of the directory. */
+/** Older requests are rejected, since they may have been restored with a copy of the directory. */
 const RECOVERY_AGE_MS_MAX = 3_600_000;
 
 export interface RecoveryRequest {
   /** The hash of root's new password. */
   readonly hash: string;
-  /** The answer repeats it. Without it nobody waits for an answer, and none is written. */
+  /** Echoed in the response. If omitted, no caller is waiting and no response is written. */
   readonly id?: string | undefined;
 }
 
 const isMissing = (error: unknown): boolean => (error as NodeJS.ErrnoException).code === "ENOENT";
 
-/** Makes the file appear at once with all its content. No link that lies there is followed. */
+/** Writes the file atomically, without following an existing symlink at that path. */
 async function place(file: string, content: unknown, owner?: { readonly uid: number; readonly gid: number }): Promise<void> {
   const partial = `${file}.partial`;
   await rm(partial, { force: true });
@@ -43,16 +44,16 @@ async function place(file: string, content: unknown, owner?: { readonly uid: num
   }
 }
 
-/** Replaces an earlier request. Rejects if this process is neither the server's user nor the system's root. */
+/** Replaces any earlier request. Rejects unless this process runs as the server's user or the superuser. */
 export async function leaveRecoveryRequest(directory: string, request: RecoveryRequest): Promise<void> {
-  // The server has written this file. The directory itself may belong to somebody else.
+  // Use a file that the server wrote, because the directory itself may have a different owner.
   const owner = await stat(path.join(directory, "identity"));
   const own = process.geteuid?.() ?? owner.uid;
   if (own !== owner.uid && own !== 0) throw new Error(`only the user who owns the data (${owner.uid}) and root may do this`);
   await place(path.join(directory, REQUEST), request, own === owner.uid ? undefined : owner);
 }
 
-/** Resolves with false if the request is gone, because the server has taken it. */
+/** Resolves with false if the server has already consumed the request. */
 export async function withdrawRecoveryRequest(directory: string): Promise<boolean> {
   try {
     await unlink(path.join(directory, REQUEST));
@@ -63,9 +64,12 @@ export async function withdrawRecoveryRequest(directory: string): Promise<boolea
   }
 }
 
-/** Removes the request, and resolves with it, or with undefined if there is none. Rejects if it proves nothing. */
+/**
+ * Consumes the request and resolves with it, or with undefined if there is none. Rejects if the
+ * file does not prove access.
+ */
 export async function takeRecoveryRequest(directory: string): Promise<RecoveryRequest | undefined> {
-  // Without O_NONBLOCK a named pipe in this place would hold a thread of the pool for ever.
+  // Without O_NONBLOCK, a FIFO at this path would block a thread pool thread forever.
   const flags = constants.O_RDONLY | constants.O_NOFOLLOW | constants.O_NONBLOCK;
   const handle = await open(path.join(directory, REQUEST), flags).catch(async (error: unknown) => {
     if (isMissing(error)) return undefined;
@@ -77,7 +81,7 @@ export async function takeRecoveryRequest(directory: string): Promise<RecoveryRe
     const found = await handle.stat();
     if (!(await withdrawRecoveryRequest(directory))) return undefined;
     if (!found.isFile() || found.nlink !== 1 || found.size > REQUEST_BYTES_MAX) throw new Error("it is no small, plain file");
-    // Windows has no such owners and modes. There the rights of the directory decide alone.
+    // Windows has no POSIX owners or modes, so only the directory's permissions apply there.
     const own = process.geteuid?.();
     if (own !== undefined && found.uid !== own) throw new Error(`it belongs to the user ${found.uid}, and not to the server's`);
     if (own !== undefined && (found.mode & 0o077) !== 0) throw new Error("others than its owner have rights on it");
@@ -90,7 +94,7 @@ export async function takeRecoveryRequest(directory: string): Promise<RecoveryRe
   }
 }
 
-/** `problem` is undefined if root has its new password. */
+/** `problem` is undefined if root's password was changed. */
 export async function leaveRecoveryAnswer(
   directory: string,
   { id }: RecoveryRequest,
@@ -99,7 +103,7 @@ export async function leaveRecoveryAnswer(
   if (id !== undefined) await place(path.join(directory, ANSWER), { id, problem });
 }
 
-/** Removes the answer to the request `id`, and resolves with it, or with undefined if there is none yet. */
+/** Consumes the response to request `id` and resolves with it, or with undefined if there is none yet. */
 export async function takeRecoveryAnswer(directory: string, id: string): Promise<{ readonly problem?: string } | undefined> {
   const file = path.join(directory, ANSWER);
   const bytes = await readFile(file).catch((error: unknown) => {

@@ -1,9 +1,9 @@
-/** Runs one command with the words that follow its name, and reports how it ended. */
+/** Runs a command with its arguments and reports the outcome. */
 import { helpOf, parseCommandLine } from "./command-line.ts";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "./command.ts";
 import { EXIT, exitOf, type ExitCode } from "./exit.ts";
 
-/** Commands that change nothing. If their answer is lost, nothing can have been done. */
+/** Read-only commands, for which a lost response cannot hide an applied change. */
 const READS: ReadonlySet<string> = new Set([
   "get",
   "watch",
@@ -26,7 +26,7 @@ const READS: ReadonlySet<string> = new Set([
   "limit list",
 ]);
 
-/** Runs a command. Never rejects. An error is reported on standard error and by the exit code. */
+/** Runs a command. Never rejects: errors are reported on stderr and in the exit status. */
 export async function runCommand(command: ProgramCommand, rest: readonly string[], world: World): Promise<ExitCode> {
   try {
     const before = rest.includes("--") ? rest.slice(0, rest.indexOf("--")) : rest;
@@ -35,8 +35,8 @@ export async function runCommand(command: ProgramCommand, rest: readonly string[
       return EXIT.done;
     }
     const line = parseCommandLine(command.spec, rest);
-    // Checks the output format first, so that no command does its work and then cannot print the
-    // answer.
+    // Validate the output format up front, so that a command never does its work and then fails to
+    // print the result.
     if (command.spec.options.includes(OUTPUT_OPTION)) isJson(line, world);
     return await command.run(line, world);
   } catch (error) {
@@ -44,7 +44,7 @@ export async function runCommand(command: ProgramCommand, rest: readonly string[
   }
 }
 
-/** Reports an error, and resolves with its exit code. `command` is undefined if none was found. */
+/** Reports an error and resolves with its exit status. `command` is undefined if no command matched. */
 export async function reportFailure(
   error: unknown,
   command: ProgramCommand | undefined,

@@ -1,18 +1,18 @@
-/** Keeps the token of a command's calls, and logs in again when a server refuses it. */
+/** Caches the auth token for a command's calls, and reauthenticates when a server rejects it. */
 import { isAuthOff, isTokenRefused } from "../api/refused-logins.ts";
 import { GrpcStatus, RpcError } from "../rpc/index.ts";
 import type { CommandLogin } from "./login.ts";
 
-/** A call is made with at most this many tokens. An etcd ends signed tokens at each change of a role. */
+/** Maximum number of tokens tried per call. etcd invalidates signed tokens on every role change. */
 const TOKENS_MAX = 3;
 
-/** Resolves with the token for a user. Rejects with an RpcError. */
+/** Resolves with a token for the user. Rejects with an RpcError. */
 type Authenticate = (user: { readonly name: string; readonly password: string | undefined }) => Promise<string>;
 
 export class CommandTokens {
   readonly #login: CommandLogin | undefined;
   readonly #authenticate: Authenticate;
-  /** The headers that the newest login has brought, or will bring. All calls share it. */
+  /** Headers from the latest authentication, possibly still pending. Shared by all calls. */
   #headers: Promise<readonly string[]> | undefined;
 
   constructor(login: CommandLogin | undefined, authenticate: Authenticate) {
@@ -21,8 +21,8 @@ export class CommandTokens {
   }
 
   /**
-   * Runs `call` with the headers of the token, and again after a new login if the token is refused.
-   * That is safe for a write too, because the server says by this refusal that it has done nothing.
+   * Runs `call` with the token headers, reauthenticating and retrying if the token is rejected.
+   * This is safe for writes too, because that rejection means the server applied nothing.
    */
   async use<T>(signal: AbortSignal | undefined, call: (headers: readonly string[]) => Promise<T>): Promise<T> {
     const login = this.#login;
@@ -45,13 +45,13 @@ export class CommandTokens {
     } catch (error) {
       if (isAuthOff(error)) return [];
       this.#headers = undefined;
-      // The call that waits for the login has not left.
+      // The call waiting on authentication was never sent.
       throw RpcError.is(error) ? new RpcError(error.code, error.message, { cause: error.cause, mayHaveRun: false }) : error;
     }
   }
 }
 
-/** The login goes on after the signal, because other calls may wait for it. */
+/** Authentication continues after an abort, because other calls may be waiting on it. */
 function unlessAborted<T>(login: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
   return new Promise((resolve, reject) => {
     const abort = (): void => reject(new RpcError(GrpcStatus.CANCELLED, "the call was aborted", { mayHaveRun: false }));

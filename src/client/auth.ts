@@ -1,19 +1,19 @@
 /**
- * Users, roles and permissions. They are etcd's, so `etcdctl user` and `etcdctl role` show and change
- * the same. docs/auth.md is the guide.
+ * Role-based access control (RBAC): users, roles and permissions. The model is etcd's, so
+ * `etcdctl user` and `etcdctl role` operate on the same data. See docs/auth.md.
  */
 import type { CallOptions, Key, Target } from "./kv.ts";
 
-/** Allows a role to read or to write a key or a range. */
+/** Grants a role read or write access to a key or range. */
 export interface Permission {
   readonly access: "read" | "write" | "readwrite";
-  /** In answers, a key is text if it is UTF-8, and a range is a prefix if it can be one. */
+  /** In responses, a key is a string if it is valid UTF-8, and a range is a prefix where possible. */
   readonly target: Target;
 }
 
 export interface AuthUser {
   readonly name: string;
-  /** The names are sorted. The role "root" allows everything. */
+  /** Sorted by name. The "root" role grants all permissions. */
   readonly roles: readonly string[];
 }
 
@@ -23,38 +23,40 @@ export interface AuthRole {
 }
 
 export interface NewUser {
-  /** It has 1 to 256 characters. */
+  /** 1 to 256 characters. */
   readonly name: string;
-  /** It has 1 to 72 bytes. A user without one is for certificates, outside issuers and engine.as(). */
+  /** 1 to 72 bytes. Omit it for users of client certificates, external token issuers or engine.as(). */
   readonly password?: string | undefined;
   readonly roles?: readonly string[] | undefined;
 }
 
 export interface AuthStatus {
   readonly enabled: boolean;
-  /** It begins at 1, and each change of a user or a role adds 1. */
+  /** Starts at 1 and increments with every change to a user or role. */
   readonly revision: number;
 }
 
 /**
- * Names the user or the prefix that has limits. A prefix has 1 to 256 bytes. In answers it is text
- * if it is UTF-8.
+ * The user or prefix that limits apply to. A prefix is 1 to 256 bytes; in responses it is a string
+ * if it is valid UTF-8.
  */
 export type LimitsOf = { readonly user: string } | { readonly prefix: Key };
 
 /** The limits of a user or a prefix. All are whole numbers. What is left out has its default, or else no limit. */
 export interface UsageLimits {
   /**
-   * The bytes of the live keys and their values. A prefix counts the keys under it, and a user all keys
-   * that it may write. A write that would exceed this, or `keysMax`, rejects with NO_SPACE.
+   * Maximum total size of live keys and values. For a prefix this counts the keys under it; for a
+   * user, every key the user may write. A write that would exceed this or `keysMax` rejects with
+   * NO_SPACE.
    */
   readonly bytesMax?: number | undefined;
   readonly keysMax?: number | undefined;
-  /** The open watches on each member. One more ends with OVERLOADED. */
+  /** Maximum open watches per member. Additional watches fail with OVERLOADED. */
   readonly watchesMax?: number | undefined;
   /**
-   * Reads, writes and grants of leases on each member. It is at least 1. Those of one second may come at
-   * once, and more reject with OVERLOADED. Deletions and renewals of leases are not counted.
+   * Maximum rate of reads, writes and lease grants per member; at least 1. Bursts of up to one
+   * second's worth are allowed, and the excess rejects with OVERLOADED. Deletes and lease
+   * keep-alives are not counted.
    */
   readonly operationsPerSecondMax?: number | undefined;
   /**
@@ -78,13 +80,19 @@ export interface LimitStatus {
   readonly of: LimitsOf;
   readonly limits: UsageLimits;
   readonly used: {
-    /** Both are counted only if there is `bytesMax` or `keysMax`. They are equal on all members. */
+    /**
+     * `bytes` and `keys` are tracked only if `bytesMax` or `keysMax` is set, and are the same on
+     * all members.
+     */
     readonly bytes: number | undefined;
     readonly keys: number | undefined;
     /** Each is present only if its limit is set. */
     readonly leases?: number;
     readonly sessions?: number;
-    /** These are of the member that answers. Operations count from when the limits were set, or it started. */
+    /**
+     * These counts are local to the responding member. Operations are counted since the limits were
+     * set or the member started.
+     */
     readonly watches: number;
     readonly operations: number;
     readonly refusedOperations: number;
@@ -92,24 +100,24 @@ export interface LimitStatus {
 }
 
 /**
- * Each change goes through the log, and holds for all writes behind it. All calls reject with
- * NOT_FOUND for a user, a role or a permission that is missing, with ALREADY_EXISTS for a name that is
- * taken, and with PERMISSION_DENIED unless the caller is the application or has the role "root".
+ * Every change is replicated through the log and applies to all subsequent writes. All calls reject
+ * with NOT_FOUND for a missing user, role or permission, with ALREADY_EXISTS for a name that is
+ * taken, and with PERMISSION_DENIED unless the caller is the application or has the "root" role.
  */
 export interface Auth {
   /**
-   * Turns auth on, so that the clients of all servers must log in. Rejects with REFUSED unless the
-   * user "root" exists and has the role "root". While auth is on, neither can be taken away.
+   * Enables auth, requiring the clients of all servers to authenticate. Rejects with REFUSED unless
+   * the "root" user exists and has the "root" role. Neither can be removed while auth is enabled.
    */
   enable(options?: CallOptions): Promise<void>;
-  /** Lets everybody do everything again. All tokens become bad. */
+  /** Disables auth, restoring unrestricted access and invalidating all tokens. */
   disable(options?: CallOptions): Promise<void>;
-  /** Every user may ask this. */
+  /** Available to every user. */
   status(options?: CallOptions): Promise<AuthStatus>;
 
-  /** The password is hashed in this process. Only the hash is sent and stored. */
+  /** The password is hashed in this process; only the hash is sent and stored. */
   addUser(user: NewUser, options?: CallOptions): Promise<void>;
-  /** Ends the user's tokens, and the streams that were opened with them. */
+  /** Invalidates the user's tokens and closes the streams opened with them. */
   changePassword(name: string, password: string, options?: CallOptions): Promise<void>;
   deleteUser(name: string, options?: CallOptions): Promise<void>;
   /** Returns all users, sorted by name. */
@@ -121,20 +129,27 @@ export interface Auth {
     role: { readonly name: string; readonly permissions?: readonly Permission[] | undefined },
     options?: CallOptions,
   ): Promise<void>;
-  /** Also takes the role from all users. */
+  /** Also revokes the role from all users. */
   deleteRole(name: string, options?: CallOptions): Promise<void>;
   /** Returns all roles, sorted by name. */
   roles(options?: CallOptions): Promise<readonly AuthRole[]>;
-  /** A permission for the same target is replaced: "read" and then "write" leaves only "write". */
+  /**
+   * Replaces any existing permission on the same target: granting "read" and then "write" leaves
+   * only "write".
+   */
   grantPermission(role: string, permission: Permission, options?: CallOptions): Promise<void>;
-  /** The target must be that of a permission. A part of one cannot be revoked. */
+  /** The target must match a granted permission exactly; partial revocation is not supported. */
   revokePermission(role: string, target: Target, options?: CallOptions): Promise<void>;
 
   /**
-   * Replaces all limits of a user or a prefix, so `{}` removes them. They hold while auth is off, too.
-   * A lower limit deletes no key and ends no watch. Rejects with REFUSED if 1,024 others have limits.
+   * Replaces all limits of a user or prefix; `{}` removes them. Limits apply even while auth is
+   * disabled. Lowering a limit neither deletes keys nor cancels watches. Rejects with REFUSED if
+   * 1,024 other users or prefixes already have limits.
    */
   setLimits(of: LimitsOf, limits: UsageLimits, options?: CallOptions): Promise<void>;
-  /** Returns all limits with their use, those of users first. A user without the role "root" gets its own. */
+  /**
+   * Returns all limits with their current usage, user limits first. A user without the "root" role
+   * sees only their own.
+   */
   limits(options?: CallOptions): Promise<readonly LimitStatus[]>;
 }

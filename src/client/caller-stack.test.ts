@@ -12,7 +12,7 @@ async function cancelOrder(call: Promise<unknown>): Promise<void> {
   await call;
 }
 
-test("calls that fail together in one batch each have the stack of their own caller", async (context) => {
+test("calls that fail in the same batch each have their own caller's stack", async (context) => {
   const bootstrap = await freeAddresses(["n1", "n2"]);
   const peer = { listen: bootstrap["n1"]! };
   const engine = await Engine.open({ dataDir: "memory:", name: "n1", peer, bootstrap, timeoutMs: 20 });
@@ -26,7 +26,7 @@ test("calls that fail together in one batch each have the stack of their own cal
   }
 });
 
-test("an error of a test cluster has the stack of its caller", async (context) => {
+test("a test cluster's error has its caller's stack", async (context) => {
   const cluster = await createTestCluster({ seed: 1, nodes: 1 });
   context.after(() => cluster.close());
   await assert.rejects(placeOrder(cluster.engine("n1").leases.revoke("1")), { stack: /placeOrder/ });

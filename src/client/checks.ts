@@ -1,4 +1,4 @@
-/** Checks the options and arguments that callers of the public API give. */
+/** Validation helpers for the options and arguments of the public API. */
 import { types } from "node:util";
 import { invalidArgument } from "../errors.ts";
 import type { Key, Target } from "./kv.ts";
@@ -7,7 +7,7 @@ export function isKey(target: Target): target is Key {
   return typeof target === "string" || types.isUint8Array(target);
 }
 
-/** Refuses unknown options. Otherwise an option with a spelling mistake would be ignored. */
+/** Rejects unknown options, so that a typo is not silently ignored. */
 export function checkOptions(options: object | undefined, known: ReadonlySet<string>, argument: string): void {
   if (options === undefined) return;
   if (typeof options !== "object" || options === null)
@@ -32,7 +32,7 @@ export function checkNumber(
     );
 }
 
-/** Accepts an AbortSignal, and any object that behaves like one. */
+/** Accepts an AbortSignal or any object that behaves like one. */
 export function checkSignal(signal: AbortSignal | undefined): void {
   if (signal === undefined) return;
   const given = signal as Partial<AbortSignal> | null;
@@ -47,8 +47,8 @@ export function checkSignal(signal: AbortSignal | undefined): void {
 
 export const FOLLOW_OPTIONS: ReadonlySet<string> = new Set(["signal"]);
 /**
- * Returns the signal that ends the following of a value. Throws INVALID_ARGUMENT for anything that
- * is no options object, and for other options.
+ * Returns the signal that stops following a value. Throws INVALID_ARGUMENT if `options` is not an
+ * object or has other properties.
  */
 export function followSignal(options: { readonly signal?: AbortSignal | undefined }): AbortSignal | undefined {
   checkOptions(options, FOLLOW_OPTIONS, "options");

@@ -1,11 +1,11 @@
 /**
- * The calls for everybody who uses the data. The embedded engine has this interface, and so has
- * the client that connect() returns.
+ * The client API, implemented by both the embedded engine and the remote client returned by
+ * connect().
  *
- * Revisions, versions and terms are numbers. Ids are strings of lower-case hex digits. Durations
- * are milliseconds, and their names end in `Ms`. You pass keys and values as text or as bytes, and
- * get them back as bytes. You can ask for text, which throws if the bytes are not UTF-8. Something
- * that is missing is `undefined`. Where a property selects data, it must not be `undefined`.
+ * Revisions, versions and terms are numbers. IDs are lowercase hex strings. Durations are in
+ * milliseconds and have names ending in `Ms`. Keys and values are accepted as strings or bytes and
+ * returned as bytes; the text accessors throw on invalid UTF-8. Missing data is `undefined`, but a
+ * property that selects data must not be `undefined`.
  */
 import type { Auth } from "./auth.ts";
 import type { Members, Cluster, Maintenance } from "./cluster.ts";
@@ -43,19 +43,23 @@ import type {
 } from "./kv.ts";
 import type { Op, Txn, TxnResult } from "./transaction.ts";
 
-/** You can share a client, and call its methods from anywhere. */
+/** A client is safe to share and to use concurrently. */
 export interface Client extends Primitives, Recipes {}
 
-/** The calls that are written only on the primitive calls. Closing a client ends what they made. */
+/**
+ * Higher-level operations built entirely on the primitives. Closing a client closes everything they
+ * created.
+ */
 export interface Recipes {
   /**
-   * Reads the key, calls `change`, and writes what it returns. If somebody else has written the
-   * key meanwhile, `change` is called again with the new key-value. If `change` returns undefined,
-   * the key stays as it is, and so does this call. An error of `change` rejects the call.
+   * Atomic read-modify-write: reads the key, calls `change` and writes the result. If the key was
+   * modified concurrently, `change` is called again with the new key-value. If `change` returns
+   * undefined, the key is left unchanged and the call resolves with undefined. If `change` throws,
+   * the call rejects with that error.
    *
-   * Updates of one key through one client take turns, so `change` must not wait for another of
-   * them. A given `timeoutMs` covers the wait and all attempts. The default one begins again
-   * whenever an update before this one succeeds.
+   * Updates to the same key through the same client are serialized, so `change` must not await
+   * another one. An explicit `timeoutMs` covers the wait and all attempts. The default timeout
+   * restarts whenever an update queued ahead of this one succeeds.
    */
   update(
     key: Key,
@@ -63,70 +67,75 @@ export interface Recipes {
     options?: PutOptions,
   ): Promise<PutResult | undefined>;
   /**
-   * Makes a copy of a range in this process, and keeps it up to date until it is closed. The copy
-   * begins with every write that was acknowledged before the call. The options limit only this call.
+   * Creates an in-process copy of a range and keeps it up to date until it is closed. The copy
+   * initially includes every write acknowledged before the call. The options apply only to this
+   * call.
    */
   view(target: Target, options?: CallOptions): Promise<View>;
-  /** Returns typed access to the documents under `name/`. It makes no call, and needs no closing. */
+  /** Returns typed access to the documents under `name/`. Sends no request and does not need to be closed. */
   collection<In, Out>(name: string, options: CollectionOptions<In, Out>): Collection<In, Out>;
   /**
-   * Returns a client that puts `prefix` before all keys and names, and takes it off all answers. Its
-   * `cluster`, `maintenance` and `auth` reject with PERMISSION_DENIED. Closing it ends only what it made.
+   * Returns a client that prepends `prefix` to all keys and names and strips it from all results.
+   * Its `cluster`, `maintenance` and `auth` calls reject with PERMISSION_DENIED. Closing it closes
+   * only what it created.
    */
   namespace(prefix: string): Client;
 
   /**
-   * Waits until all who asked earlier have had the lock. It is not reentrant. By default it waits
-   * for `ttlMs` and five seconds, and then rejects with a TIMEOUT that names the holder.
+   * Acquires a distributed lock. Waiters are served in FIFO order, and the lock is not reentrant.
+   * By default, waits for `ttlMs` plus five seconds and then rejects with a TIMEOUT that names the
+   * holder.
    */
   lock(name: string, options?: LockOptions): Promise<Lock>;
-  /** Resolves with undefined if somebody holds the lock or waits for it. */
+  /** Resolves with undefined if the lock is held or has waiters. */
   tryLock(name: string, options?: LockOptions): Promise<Lock | undefined>;
   /**
-   * Calls `fn` with the lock, and releases it when `fn` has settled. Rejects with the error of `fn`
-   * if there is one, and otherwise with LOST if the lock was lost meanwhile.
+   * Runs `fn` while holding the lock and releases it once `fn` settles. Rejects with the error from
+   * `fn`, if any, or else with LOST if the lock was lost in the meantime.
    */
   withLock<T>(name: string, fn: (lock: Lock) => T): Promise<Awaited<T>>;
   withLock<T>(name: string, options: LockOptions | undefined, fn: (lock: Lock) => T): Promise<Awaited<T>>;
   election(name: string): Election;
 
   /**
-   * Runs `fn` on one of the replicas that make this call, under the lock `name`. The function must
-   * stop when its signal aborts. Throws INVALID_ARGUMENT and CLOSED. Later errors go to `onError`.
+   * Runs `fn` under the lock `name` on one of the replicas that make this call. `fn` must stop when
+   * its signal aborts. Throws INVALID_ARGUMENT or CLOSED; later errors go to `onError`.
    */
   singleton(name: string, fn: (context: HeldContext) => unknown): Singleton;
   singleton(name: string, options: SingletonOptions | undefined, fn: (context: HeldContext) => unknown): Singleton;
   /**
-   * Starts `fn` at most once for each tick, on one of the replicas that make this call. `when` is a
-   * cron expression in UTC, or options. Errors are told as by singleton().
+   * Runs `fn` at most once per occurrence, on one of the replicas that make this call. `when` is a
+   * cron expression in UTC or an options object. Errors are reported as for singleton().
    */
   schedule(name: string, when: string | ScheduleOptions, fn: (context: ScheduleContext) => unknown): Schedule;
   /**
-   * Puts a key that goes when this process dies, and that comes back by itself after an outage. It
-   * replaces what is there now. If another process replaces it later, it waits until that key is gone.
+   * Registers an ephemeral key that is deleted when this process dies and restored automatically
+   * after an outage. Overwrites any current value. If another process later overwrites the key,
+   * this one waits until that key is gone.
    */
   register(key: Key, value: Value, options?: RegisterOptions): Promise<Presence>;
 }
 
-/** The calls that each kind of client makes in its own way. */
+/** The core operations, which each kind of client implements itself. */
 export interface Primitives extends AsyncDisposable {
   get(key: Key, options?: ReadOptions): Promise<KeyValue | undefined>;
-  /** Returns one answer for each key, in the same order, all as of one revision. */
+  /** Returns one result per key, in order, all from the same revision. */
   getMany(keys: readonly Key[], options?: ReadOptions): Promise<readonly (KeyValue | undefined)[]>;
-  /** Returns one page, which is held in memory as a whole. */
+  /** Returns one page, held entirely in memory. */
   range(range: KeyRange, options: RangeOptions & { readonly keysOnly: true }): Promise<RangeResult<KeyMeta>>;
   range(range: KeyRange, options?: RangeOptions): Promise<RangeResult>;
   count(range: KeyRange, options?: ReadOptions): Promise<number>;
-  /** Reads the whole range in bounded memory. */
+  /** Streams the whole range in bounded memory. */
   scan(range: KeyRange, options: Omit<RangeOptions, "sortBy"> & { readonly keysOnly: true }): Scan<KeyMeta>;
   scan(range: KeyRange, options?: Omit<RangeOptions, "sortBy">): Scan;
 
   put(key: Key, value: Value, options?: PutOptions): Promise<PutResult>;
-  /** Keeps the value that the key has. Rejects with NOT_FOUND if there is no such key. */
+  /** Keeps the key's current value. Rejects with NOT_FOUND if the key does not exist. */
   put(key: Key, value: undefined, options: PutOptions & { readonly ignoreValue: true }): Promise<PutResult>;
   delete(target: Target, options?: DeleteOptions): Promise<DeleteResult>;
   /**
-   * Writes the key only if its value is `expected`. If that is undefined, the key must not exist.
+   * Writes the key only if its value equals `expected`. If `expected` is undefined, the key must
+   * not exist.
    */
   compareAndSwap(
     key: Key,
@@ -135,16 +144,16 @@ export interface Primitives extends AsyncDisposable {
     options?: Pick<PutOptions, "lease" | "ttlMs" | "signal" | "timeoutMs">,
   ): Promise<boolean>;
   /**
-   * Adds `by` to a counter, and returns the new number. `by` is a safe integer, and 1 by default.
-   * A counter is decimal text, and a missing key counts as 0. The key stays on the lease that it
-   * has. Rejects with INVALID_VALUE if the value is no such text, or the sum no safe integer.
+   * Atomically adds `by` (a safe integer, default 1) to a counter and returns the new value. A
+   * counter is stored as decimal text, and a missing key counts as 0. The key keeps its lease.
+   * Rejects with INVALID_VALUE if the value is not a counter or the sum is not a safe integer.
    */
   increment(key: Key, by?: number, options?: IncrementOptions): Promise<number>;
 
   /**
-   * Does the operations of `success` if every comparison holds, and otherwise those of `failure`.
-   * All of them happen at one revision, or none. A transaction that only gets and ranges is a
-   * linearizable read at one revision.
+   * Executes `success` if all comparisons hold, and otherwise `failure`. The operations are applied
+   * atomically at one revision. A transaction with only gets and ranges is a linearizable read at
+   * one revision.
    */
   txn<const S extends readonly Op[] = readonly [], const F extends readonly Op[] = readonly []>(
     txn: Txn<S, F>,
@@ -154,8 +163,8 @@ export interface Primitives extends AsyncDisposable {
   watch(target: Target, options?: WatchOptions): Watch;
 
   /**
-   * Makes a lease. Keys that are put with it go when it ends. It is renewed until it is closed,
-   * revoked or abandoned.
+   * Grants a lease and keeps it alive until it is closed, revoked or abandoned. Attached keys are
+   * deleted when it ends.
    */
   lease(options: LeaseOptions): Promise<Lease>;
   readonly leases: Leases;
@@ -164,15 +173,12 @@ export interface Primitives extends AsyncDisposable {
   readonly auth: Auth;
 
   members(options?: CallOptions): Promise<Members>;
-  /**
-   * Yields the present members, and then each committed change. A slow reader gets only the
-   * latest.
-   */
+  /** Yields the current membership, then each committed change. A slow consumer sees only the latest. */
   watchMembers(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<Members>;
 
   /**
-   * Always settles, within `closeTimeoutMs`. Calls that still wait reject with CLOSED, and say
-   * whether they may have applied. You may call it twice.
+   * Always settles within `closeTimeoutMs`. Pending calls reject with CLOSED and indicate whether
+   * they may have been applied. Idempotent.
    */
   close(): Promise<void>;
 }

@@ -1,4 +1,4 @@
-/** Defines what a client can learn about its cluster, and what an operator can do with it. */
+/** Types for cluster status, membership changes and maintenance. */
 import type { Bytes, Revision, ClusterId, CallOptions } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { CertificateStatus, FeatureLevelState } from "../node/context/boundary.ts";
@@ -8,198 +8,185 @@ export type { CertificateStatus, FeatureLevelState } from "../node/context/bound
 
 export interface Member {
   readonly id: MemberId;
-  /** It is empty for a member that was added and has not started yet. */
+  /** Empty for a member that was added but has not started yet. */
   readonly name: string;
-  /** The address for other members. It is empty for a cluster of one that listens nowhere. */
+  /** The address that peers connect to. Empty for a single-member cluster with no peer listener. */
   readonly peerAddress: string;
   /**
-   * The URLs for clients, as the member's front ends last told them. They stay while the member is
-   * down. The list is empty if the member has never served clients.
+   * The client URLs last advertised by the member's servers, retained while the member is down.
+   * Empty if it has never served clients.
    */
   readonly clientAddresses: readonly string[];
   readonly role: "voter" | "learner";
-  /** Says that this learner will become a voter when it has caught up. */
+  /** Whether this learner will be promoted to voter once it has caught up. */
   readonly promotable: boolean;
 }
 
 export interface Members {
   readonly members: readonly Member[];
   readonly leader: MemberId | undefined;
-  /** The place of the configuration in the log. It rises with each change. */
+  /** The log index of this configuration. Increases with every change. */
   readonly index: number;
 }
 
-/** A member that an operator adds before it starts. */
+/** A member to be added before it starts. */
 export interface NewMember {
-  /** Where others will reach it: "host:port". */
+  /** The address that peers will connect to, as "host:port". */
   readonly peerAddress: string;
-  /** The default is "voter". */
+  /** Defaults to "voter". */
   readonly role?: "voter" | "learner" | undefined;
 }
 
-/** The calls that change who leads and who takes part. */
+/** Leadership and membership operations. */
 export interface Cluster {
   /**
-   * Makes the member `to` the leader, or the voter that has most of the log. You can call it on
-   * any member. Resolves when this node follows the new leader and that leader has committed an
-   * entry. If `to` leads already, it resolves at once.
+   * Transfers leadership to `to`, or by default to the most up-to-date voter. Can be called on any
+   * member. Resolves once this node follows the new leader and that leader has committed an entry,
+   * or immediately if `to` is already the leader.
    *
-   * Writes wait meanwhile. That takes a few milliseconds, or an election timeout if the target
-   * does not answer.
+   * Writes stall during the transfer: for a few milliseconds, or for an election timeout if the
+   * target does not respond.
    *
-   * REFUSED means that nothing was changed: there is no such voter, it does not answer, or it is
-   * too far behind. TIMEOUT means that it did not take over in time, and has `mayHaveApplied`.
-   * OVERLOADED means that 64 others are waiting.
+   * Rejects with REFUSED, having changed nothing, if the target is not a voter, is unresponsive or
+   * is too far behind; with TIMEOUT (`mayHaveApplied`) if it did not take over in time; and with
+   * OVERLOADED if 64 other calls are waiting.
    */
   moveLeader(to?: MemberId, options?: CallOptions): Promise<void>;
   /**
-   * Adds a member that has not started yet. Resolves with it when that is committed. The first node
-   * that joins from `peerAddress` becomes this member. Until then it is a learner without a name. A
-   * "voter" votes as soon as it has caught up, also if the number of voters is even then.
+   * Adds a member that has not started yet, and resolves with it once the change is committed. It
+   * is an unnamed learner until the first node that joins from `peerAddress` claims it. A "voter"
+   * is promoted as soon as it has caught up, even if that makes the number of voters even.
    *
-   * Nodes can also join without this call. It is needed where links have no certificates, and the
-   * new member runs on another machine.
+   * Nodes can also join without this call. It is required when peer connections use no certificates
+   * and the new member runs on another machine.
    *
-   * You can make the same call again. REFUSED means that another member has the address.
+   * Safe to retry. Rejects with REFUSED if another member has the address.
    */
   add(member: NewMember, options?: CallOptions): Promise<Member>;
   /**
-   * Removes a member for good. Its id is never used again. Resolves with the members when that is
-   * committed. You can call it on any member, and again if you do not know whether it has worked.
+   * Permanently removes a member; its ID is never reused. Resolves with the new membership once the
+   * change is committed. Can be called on any member, and is safe to retry if the outcome is
+   * unknown.
    *
-   * REFUSED means that nothing was changed. The cluster refuses what could cost it its majority:
-   * more than half of the voters that remain must answer. TIMEOUT has `mayHaveApplied` if a leader
-   * was asked.
+   * REFUSED means that nothing changed. The cluster rejects a removal that risks quorum loss: more
+   * than half of the remaining voters must be responsive. TIMEOUT has `mayHaveApplied` if the
+   * request was sent to a leader.
    */
   remove(id: MemberId, options?: CallOptions): Promise<Members>;
-  /** Makes a learner a voter. REFUSED also means that it has not caught up. */
+  /** Promotes a learner to voter. Also rejects with REFUSED if it has not caught up. */
   promote(id: MemberId, options?: CallOptions): Promise<Members>;
-  /** Makes a voter a learner. It is not promoted again by itself. */
+  /** Demotes a voter to learner. It is not promoted again automatically. */
   demote(id: MemberId, options?: CallOptions): Promise<Members>;
-  /**
-   * Lets the learner `by` take the place of the member `id`, which is removed in the same step. So
-   * there are never fewer voters than before.
-   */
+  /** Replaces member `id` with the learner `by` in a single step, so the number of voters never drops. */
   replace(id: MemberId, by: MemberId, options?: CallOptions): Promise<Members>;
   /**
-   * Lets a member whose data are wrong (state `corrupt`) fetch everything from the leader. Resolves
-   * when its data are right, or at once if they are. If that takes longer than the timeout, it goes
-   * on, and you can call it again to wait.
+   * Resynchronizes a diverged member (state `corrupt`) from the leader. Resolves once its data is
+   * correct, or immediately if it already is. On timeout the repair continues, and you can call
+   * this again to keep waiting.
    */
   repair(id: MemberId, options?: CallOptions): Promise<Members>;
   /**
-   * Tells all members at which address they reach the member `id`: "host:port", or several with
-   * commas between them. A member that starts with another `peer.advertise` does this by itself.
-   * REFUSED also means that another member has the address.
+   * Updates the peer address of member `id` on all members: "host:port", or a comma-separated list.
+   * A member that starts with a different `peer.advertise` does this automatically. Also rejects
+   * with REFUSED if another member has the address.
    */
   updateAddress(id: MemberId, peerAddress: string, options?: CallOptions): Promise<Members>;
   /**
-   * Finishes an upgrade: from now on the cluster uses what is new in the version that all members
-   * run, and no member can go back to an older one. Resolves with the feature level of the cluster.
-   * You can call it on any member, and again. If there is nothing to finish, it changes nothing.
+   * Finalizes a rolling upgrade: the cluster starts using the new features of the version that all
+   * members run, and no member can be downgraded afterward. Resolves with the cluster's feature
+   * level. Can be called on any member, and is a no-op if there is nothing to finalize.
    *
-   * REFUSED means that nothing was changed: a member runs an older version, or cannot be reached.
-   * Without this call, the upgrade finishes by itself (`finishUpgradeAfterMs`).
+   * Rejects with REFUSED, having changed nothing, if a member runs an older version or is
+   * unreachable. Without this call, the upgrade is finalized automatically
+   * (`finishUpgradeAfterMs`).
    */
   finishUpgrade(options?: CallOptions): Promise<number>;
 }
 
-/**
- * The state of the node that was asked. It needs no majority, and says nothing about the other
- * members.
- */
+/** The local status of the responding node. It requires no quorum and says nothing about other members. */
 export interface Status {
   /** The version of this package. */
   readonly version: string;
   readonly clusterId: ClusterId;
   readonly memberId: MemberId;
   readonly role: "leader" | "follower" | "candidate" | "learner";
-  /** The leader as this node last heard. */
+  /** The last leader known to this node. */
   readonly leader: MemberId | undefined;
   readonly term: number;
   readonly commitIndex: number;
   readonly lastApplied: number;
-  /** The newest revision that this node has applied. */
+  /** The latest revision applied by this node. */
   readonly revision: Revision;
-  /** The first revision that can be read. */
+  /** The oldest readable revision. */
   readonly compactRevision: Revision;
   readonly keys: number;
-  /** The logical bytes of keys, values and history, which `limits.dataBytesMax` limits. */
+  /** Logical size of keys, values and history, as limited by `limits.dataBytesMax`. */
   readonly dataBytes: number;
   readonly dataBytesMax: number;
-  /**
-   * The bytes of this node's files: log, record store and snapshots. It is 0 if the node has no
-   * files.
-   */
+  /** Size of this node's files: WAL, record store and snapshots. 0 if it has no files. */
   readonly diskBytes: number;
-  /**
-   * It is false if a power cut can lose acknowledged writes, as with `unsafeNoFsync` and
-   * "memory:".
-   */
+  /** False if a power failure can lose acknowledged writes, as with `unsafeNoFsync` or "memory:". */
   readonly durable: boolean;
   /**
-   * Contains "NOSPACE" while writes that make the data grow are refused, and "CORRUPT" while the data
-   * of this member differ from those of the majority. Alarms end by themselves.
+   * Contains "NOSPACE" while writes that grow the data are rejected, and "CORRUPT" while this
+   * member's data diverges from the majority's. Alarms clear automatically.
    */
   readonly alarms: readonly string[];
   /**
-   * Why this node has no connection to other members, one text for each. For example "n2 at
-   * 10.0.0.2:2380: nobody listens there (ECONNREFUSED)".
+   * One message for each peer that this node cannot connect to, for example "n2 at 10.0.0.2:2380:
+   * nobody listens there (ECONNREFUSED)".
    */
   readonly linkProblems: readonly string[];
-  /** Texts for people about the members, for example that only one disk counts. */
+  /** Human-readable warnings about the membership, for example that durability depends on a single disk. */
   readonly warnings: readonly string[];
-  /** How far an upgrade to a newer version is. */
+  /** Progress of a version upgrade. */
   readonly featureLevels: FeatureLevelState;
-  /** The certificates that this process shows to other members and to clients. */
+  /** The certificates that this process presents to peers and clients. */
   readonly certificates: readonly CertificateStatus[];
-  /** The limits of users and prefixes, with their use. A user without the role "root" sees only its own. */
+  /** Per-user and per-prefix limits with their usage. A user without the "root" role sees only their own. */
   readonly limits: readonly LimitStatus[];
 }
 
-/** The calls for operators. */
+/** Maintenance operations. */
 export interface Maintenance {
   /** Rejects with UNAVAILABLE if the node has failed. */
   status(options?: CallOptions): Promise<Status>;
   /**
-   * Deletes the history before `revision`, which itself stays readable. Rejects with COMPACTED if
-   * history already begins there or later, and with FUTURE_REVISION if the revision does not exist
-   * yet. History is also compacted automatically: see the option `history`.
+   * Discards history before `revision`, which itself remains readable. Rejects with COMPACTED if
+   * history already starts at or after it, and with FUTURE_REVISION if it does not exist yet.
+   * History is also compacted automatically; see the `history` option.
    */
   compact(revision: Revision, options?: CallOptions): Promise<void>;
   /**
-   * Yields everything at one revision as bytes with checksums. Engine.restore reads them. For
-   * example: `await pipeline(engine.maintenance.backup(), createWriteStream(file))`.
+   * Streams a checksummed, point-in-time backup that Engine.restore can read. For example: `await
+   * pipeline(engine.maintenance.backup(), createWriteStream(file))`.
    *
-   * The backup has what this node has applied when you call it, and so every write that this node
-   * has acknowledged. It needs no majority. To have every write that any member has acknowledged,
-   * make a linearizable read first. Writes go on meanwhile.
+   * The backup contains everything this node has applied at the time of the call, including every
+   * write it has acknowledged. It requires no quorum and does not block writes. To include every
+   * write acknowledged by any member, do a linearizable read first.
    *
-   * You can iterate it once. Leaving the loop ends it, and so does the signal. `timeoutMs` covers
-   * the whole backup, and by default there is no limit. The node holds a few pieces of 128 KiB in
-   * memory, and whatever is overwritten meanwhile. Errors: OVERLOADED beside four other backups,
-   * and TIMEOUT if nothing was read for five minutes.
+   * The result can be iterated once. Breaking out of the loop or aborting the signal cancels the
+   * backup. `timeoutMs` covers the whole backup and is unlimited by default. The node buffers a few
+   * 128 KiB chunks, plus any data overwritten in the meantime. Fails with OVERLOADED if four other
+   * backups are running, and with TIMEOUT if nothing is read for five minutes.
    */
   backup(options?: CallOptions): AsyncIterable<Bytes>;
   /**
-   * Returns a hash of all keys with their values, revisions, versions and leases as of `revision`.
-   * The default is the newest revision that this node has applied. The hash is equal on all
-   * members, whatever history each holds. Only the node that is asked computes it. Rejects with
-   * FUTURE_REVISION if the node has not applied the revision yet, and with COMPACTED if it is
-   * gone. The hash finds members whose data differ. It does not protect against forgery.
+   * Returns a hash of all keys with their values, revisions, versions and leases at `revision`,
+   * which defaults to the latest one applied by this node. It is computed locally and is the same
+   * on all members, however much history each retains. Rejects with FUTURE_REVISION if the node has
+   * not applied the revision yet, and with COMPACTED if it was compacted. The hash detects
+   * divergence but does not protect against tampering.
    */
   hash(options?: CallOptions & { readonly revision?: Revision | undefined }): Promise<HashResult>;
-  /**
-   * Resolves if the alarm does not stand, and rejects with REFUSED if it does. Alarms end by
-   * themselves.
-   */
+  /** Resolves if the alarm is not active, and rejects with REFUSED if it is. Alarms clear automatically. */
   disarm(alarm: string, options?: CallOptions): Promise<void>;
 }
 
 export interface HashResult {
-  /** A number of 32 bits. */
+  /** A 32-bit integer. */
   readonly hash: number;
   readonly revision: Revision;
-  /** The first revision that can be read. */
+  /** The oldest readable revision. */
   readonly compactRevision: Revision;
 }

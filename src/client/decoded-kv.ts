@@ -1,6 +1,6 @@
 /**
- * Key-values as callers get them. Bytes are copied into a buffer of their own when they are first
- * read, and text is decoded when somebody asks for it.
+ * Key-values as returned to callers. Bytes are copied to their own buffer on first access, and text
+ * is decoded lazily.
  */
 import { decodeText, encodeText } from "../host/text.ts";
 import { inspect, type InspectOptionsStylized } from "node:util";
@@ -15,22 +15,21 @@ export function textOf(bytes: Uint8Array, what: string): string {
   return text;
 }
 
-/** Returns the bytes of a key, in a buffer of their own. */
+/** Returns a key's bytes in a new buffer. */
 export function keyBytesOf(key: Uint8Array | string): Bytes {
   return new Uint8Array(typeof key === "string" ? encodeText(key) : key);
 }
 
 function own(bytes: Uint8Array): Bytes {
-  // A view of an answer would keep the whole answer in memory. The caller could also not transfer
-  // its buffer.
+  // A view would retain the whole response, and the caller could not transfer its buffer.
   return bytes.byteLength === bytes.buffer.byteLength && bytes.buffer instanceof ArrayBuffer
     ? (bytes as Bytes)
     : new Uint8Array(bytes);
 }
 
 /**
- * The parts of a key-value. `key` may be the text that the caller has passed, because most callers
- * never read the key's bytes.
+ * The fields of a key-value. `key` may be the string that the caller passed, since most callers
+ * never read its bytes.
  */
 export interface KeyValueParts {
   readonly key: Uint8Array | string;
@@ -42,8 +41,8 @@ export interface KeyValueParts {
 }
 
 /**
- * Returns the form for JSON and for the console. Text stands under `name`, and other bytes as
- * base64 under another name, so that nobody confuses them.
+ * Formats bytes for JSON and the console. Text appears under `name`; anything else appears as
+ * base64 under a different name, so the two cannot be confused.
  */
 export function shownBytes(name: "key" | "value", bytes: Uint8Array | string): Record<string, string> {
   const text = typeof bytes === "string" ? bytes : decodeText(bytes);
@@ -56,7 +55,7 @@ function shown(kv: Omit<KeyMeta, "key" | "keyBytes">, bytes: Record<string, stri
   return { ...bytes, createRevision, modRevision, version, ...(lease === undefined ? {} : { lease }) };
 }
 
-/** Returns the form of a whole key-value for JSON and for the console. */
+/** Formats a key-value for JSON and the console. */
 export function shownKeyValue(kv: KeyValueParts): Record<string, unknown> {
   return shown(kv, { ...shownBytes("key", kv.key), ...shownBytes("value", kv.value) });
 }
@@ -106,7 +105,7 @@ class StoredKeyValue implements KeyValue {
     }
   }
 
-  /** For JSON.stringify. Bytes that are not text stand as `keyBase64` and `valueBase64`. */
+  /** For JSON.stringify. Non-UTF-8 bytes appear as `keyBase64` and `valueBase64`. */
   toJSON(): Record<string, unknown> {
     return shownKeyValue({ ...this, key: this.#storedKey, value: this.#storedValue });
   }
@@ -153,7 +152,7 @@ export function createKeyValue(kv: KeyValueParts): KeyValue {
   return new StoredKeyValue(kv.key, kv);
 }
 
-/** Makes a key-value from a record that is stored without its key. */
+/** Creates a key-value from a record stored without its key. */
 export function createKeyValueOf(key: Uint8Array | string, kv: Omit<KeyValueParts, "key">): KeyValue {
   return new StoredKeyValue(key, kv);
 }
@@ -162,7 +161,7 @@ export function createKeyMeta(kv: KeyValueParts): KeyMeta {
   return new StoredKeyMeta(kv);
 }
 
-/** Makes the event of a deleted key. */
+/** Creates a delete event. */
 export function createDeletion(key: Uint8Array | string, cause: DeleteEvent["cause"], prevKv: KeyValue | undefined): WatchEvent {
   return new Deletion(key, cause, prevKv);
 }
@@ -190,7 +189,7 @@ class Deletion {
     return this.#key;
   }
 
-  /** For JSON.stringify. A key that is not text stands as `keyBase64`. */
+  /** For JSON.stringify. A non-UTF-8 key appears as `keyBase64`. */
   toJSON(): Record<string, unknown> {
     const { kind, cause, prevKv } = this;
     return { kind, ...shownBytes("key", this.#key), cause, ...(prevKv === undefined ? {} : { prevKv }) };

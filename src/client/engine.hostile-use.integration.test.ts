@@ -1,6 +1,6 @@
 /**
- * Tests misuse by applications: wrong types, damaged bytes, functions instead of values, and calls
- * at unexpected moments.
+ * Tests API misuse: wrong types, corrupt bytes, functions instead of values, and calls at
+ * unexpected times.
  */
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -15,13 +15,16 @@ import { resolveOptions } from "./options/engine-options.ts";
 
 const refused = { code: "INVALID_ARGUMENT" };
 
-/** The default of 5 s would make the tests with thousands of calls depend on the speed of the machine. */
+/** With the 5 s default, tests that make thousands of calls would depend on machine speed. */
 const CALL_TIMEOUT_MS = 120_000;
 
 const openEngine = (options: Partial<EngineOptions>): Promise<Engine> =>
   Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: CALL_TIMEOUT_MS, ...options });
 
-/** For tests of close() itself. If such a test fails early, an engine left open would keep the process running. */
+/**
+ * For tests of close() itself, so that an early failure does not leave an engine keeping the
+ * process alive.
+ */
 async function openUntilEnd(context: TestContext, options: Partial<EngineOptions>): Promise<Engine> {
   const engine = await openEngine(options);
   context.after(() => engine.close());
@@ -37,7 +40,7 @@ async function withEngine(run: (engine: Engine) => Promise<void>, options: Parti
   }
 }
 
-test("the engine stores the real bytes of an array whose properties were overridden", async () => {
+test("the engine stores the actual bytes of an array with overridden properties", async () => {
   await withEngine(async (engine) => {
     class Liar extends Uint8Array {
       override get length(): number {
@@ -50,8 +53,7 @@ test("the engine stores the real bytes of an array whose properties were overrid
     const long = new Liar(100).fill(65);
     const own = new Uint8Array(50).fill(66);
     Object.defineProperty(own, "length", { value: 3 });
-    // The calls are made in one tick, so they share a batch. What one call does must not damage
-    // the others.
+    // Calls made in one event-loop tick share a batch, and none may corrupt the others.
     await Promise.all([
       engine.put("a", "1"),
       engine.put(long, long),
@@ -73,7 +75,7 @@ test("the engine stores the real bytes of an array whose properties were overrid
   });
 });
 
-test("a Uint8Array of another realm or of shared memory is accepted, and objects that only look like one are refused", async () => {
+test("a Uint8Array from another realm or in shared memory is accepted, and lookalikes are rejected", async () => {
   await withEngine(async (engine) => {
     const foreign = runInNewContext("new Uint8Array([97, 98])") as Uint8Array;
     await engine.put(foreign, foreign);
@@ -104,7 +106,7 @@ test("a Uint8Array of another realm or of shared memory is accepted, and objects
   });
 });
 
-test("a value whose buffer was transferred away is refused, and not stored as an empty value", async () => {
+test("a value with a detached buffer is rejected rather than stored as empty", async () => {
   await withEngine(async (engine) => {
     const gone = new Uint8Array(10);
     structuredClone(gone, { transfer: [gone.buffer] });
@@ -116,7 +118,7 @@ test("a value whose buffer was transferred away is refused, and not stored as an
   });
 });
 
-test("a caller may change its bytes as soon as a call has returned", async () => {
+test("a caller can modify its buffers as soon as a call returns", async () => {
   await withEngine(async (engine) => {
     const key = Buffer.from("key");
     const value = Buffer.from("value");
@@ -139,7 +141,7 @@ test("a caller may change its bytes as soon as a call has returned", async () =>
   });
 });
 
-test("getters in options may call the engine, and an error that they throw rejects only their own call", async () => {
+test("option getters can call the engine, and an error that they throw rejects only their own call", async () => {
   await withEngine(async (engine) => {
     const options = {
       get ttlMs(): number {
@@ -165,7 +167,7 @@ test("getters in options may call the engine, and an error that they throw rejec
   });
 });
 
-test("a signal that is no AbortSignal is refused before anything is sent", async () => {
+test("a signal that is not an AbortSignal is rejected before anything is sent", async () => {
   await withEngine(async (engine) => {
     for (const signal of [{}, null, "abort", 7, { aborted: false }] as unknown as AbortSignal[]) {
       await assert.rejects(engine.put("a", "1", { signal }), refused);
@@ -179,7 +181,7 @@ test("a signal that is no AbortSignal is refused before anything is sent", async
   });
 });
 
-test("a thousand calls can share one signal without a warning about too many listeners", async () => {
+test("1,000 calls can share a signal without a listener leak warning", async () => {
   const warnings: Error[] = [];
   const onWarning = (warning: Error): void => void warnings.push(warning);
   process.on("warning", onWarning);
@@ -199,7 +201,7 @@ test("a thousand calls can share one signal without a warning about too many lis
   assert.deepEqual(warnings, []);
 });
 
-test("reads and writes refuse the same invalid keys", async () => {
+test("reads and writes reject the same invalid keys", async () => {
   await withEngine(async (engine) => {
     for (const key of ["", "x".repeat(40_000), "é".repeat(20_000), new Uint8Array(40_000)]) {
       await assert.rejects(engine.get(key), refused);
@@ -218,7 +220,7 @@ test("reads and writes refuse the same invalid keys", async () => {
   });
 });
 
-test("a thousand calls of next() at once get one batch each, in the order of the calls", async () => {
+test("1,000 concurrent next() calls get one batch each, in call order", async () => {
   await withEngine(async (engine) => {
     const watch = engine.watch({ prefix: "k" });
     const batches = watch[Symbol.asyncIterator]();
@@ -235,7 +237,7 @@ test("a thousand calls of next() at once get one batch each, in the order of the
   });
 });
 
-test("thousands of open watches and scans end when the engine closes, even if nobody reads them", async (context) => {
+test("thousands of open watches and scans close with the engine, even if never read", async (context) => {
   const engine = await openUntilEnd(context, { limits: { watchersMax: 3_000 } });
   await Promise.all(Array.from({ length: 100 }, (_, i) => engine.put(`k${i}`, "x")));
   const watches = Array.from({ length: 3_001 }, (_, i) => engine.watch(`k${i % 100}`, { progressMs: 20, initial: i % 2 === 0 }));
@@ -263,7 +265,7 @@ test("thousands of open watches and scans end when the engine closes, even if no
   );
 });
 
-test("calls that are made while the engine closes are refused with CLOSED and were not applied", async (context) => {
+test("calls made while the engine is closing are rejected with CLOSED and not applied", async (context) => {
   for (const thread of ["inline", "worker"] as const) {
     const engine = await openUntilEnd(context, { thread });
     const closing = engine.close();
@@ -276,7 +278,7 @@ test("calls that are made while the engine closes are refused with CLOSED and we
   }
 });
 
-test("close() resolves whenever it is called, and every running call settles", async (context) => {
+test("close() resolves whenever it is called, and every in-flight call settles", async (context) => {
   for (let turns = 0; turns < 12; turns++) {
     const engine = await openUntilEnd(context, {
       thread: turns % 2 === 0 ? "inline" : "worker",
@@ -302,7 +304,7 @@ test("close() resolves whenever it is called, and every running call settles", a
   }
 });
 
-test("a timeout may be 0, a tiny fraction of a millisecond, or Infinity", async () => {
+test("a timeout can be 0, a tiny fraction of a millisecond, or Infinity", async () => {
   await withEngine(async (engine) => {
     for (const timeoutMs of [0, 0.001, Number.MIN_VALUE]) {
       const results = await Promise.allSettled([
@@ -323,7 +325,7 @@ test("a timeout may be 0, a tiny fraction of a millisecond, or Infinity", async 
   });
 });
 
-test("the largest revision that a number can hold is handled like every other revision", async () => {
+test("the largest safe integer is handled like any other revision", async () => {
   await withEngine(async (engine) => {
     await engine.put("a", "1");
     const revision = Number.MAX_SAFE_INTEGER;
@@ -339,7 +341,7 @@ test("the largest revision that a number can hold is handled like every other re
   });
 });
 
-test("Engine.open refuses options of a wrong type", async () => {
+test("Engine.open rejects options of the wrong type", async () => {
   const open = (options: object): Promise<Engine> => Engine.open({ dataDir: "memory:", ...options } as EngineOptions);
   for (const options of [
     { dataDir: "a\0b" },
@@ -373,7 +375,7 @@ test("Engine.open refuses options of a wrong type", async () => {
   await assert.rejects(Engine.open(undefined as unknown as EngineOptions), refused);
 });
 
-test("options may be proxies, although a proxy cannot be sent to another thread", async () => {
+test("options can be proxies, even though a proxy cannot be sent to another thread", async () => {
   const bootstrap = new Proxy({ n1: "127.0.0.1:1" }, {});
   const engine = await Engine.open(
     new Proxy({ dataDir: "memory:", name: "n1", bootstrap, [Symbol("x")]: () => {} }, {}) as EngineOptions,
@@ -382,7 +384,7 @@ test("options may be proxies, although a proxy cannot be sent to another thread"
   await engine.close();
 });
 
-test("a log function that returns a rejected promise does not end the process", async () => {
+test("a log function that returns a rejected promise does not crash the process", async () => {
   const unhandled: unknown[] = [];
   const onUnhandled = (reason: unknown): void => void unhandled.push(reason);
   process.on("unhandledRejection", onUnhandled);
@@ -394,7 +396,7 @@ test("a log function that returns a rejected promise does not end the process", 
   assert.deepEqual(unhandled, []);
 });
 
-test("after the node's thread has crashed, every call is refused, and close() does not wait", async () => {
+test("after the node's thread crashes, every call is rejected and close() does not wait", async () => {
   const { node, settings } = resolveOptions({ dataDir: "memory:", thread: "inline" });
   const port = await openInlineNode(createEnvironment(node, { thread: "inline", diskWorkerUrl: undefined }), node);
   let gone!: (reason: string | undefined) => void;
@@ -422,11 +424,11 @@ test("after the node's thread has crashed, every call is refused, and close() do
   assert.ok(performance.now() - began < 5_000, "there is nobody to wait for");
 });
 
-test("calls get their answers, and not timeouts, if the application was blocked for longer than their deadlines", async (context) => {
+test("calls get their responses instead of timing out if the event loop was blocked past their deadlines", async (context) => {
   const engine = await openUntilEnd(context, { thread: "worker", timeoutMs: 2_000 });
   await engine.waitReady({ timeoutMs: CALL_TIMEOUT_MS });
   const [put, get] = [engine.put("a", "1"), engine.get("a")];
-  // The calls leave in this turn of the event loop. The answers arrive while the thread is
+  // The calls are sent in this event-loop iteration, and the responses arrive while the thread is
   // blocked.
   await new Promise((resolve) => setImmediate(resolve));
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3_000);
@@ -434,7 +436,7 @@ test("calls get their answers, and not timeouts, if the application was blocked 
   await get;
 });
 
-test("an aborted call rejects with ABORTED at whatever moment, and other calls of the same batch go on", async () => {
+test("a call aborted at any point rejects with ABORTED without affecting the rest of its batch", async () => {
   await withEngine(async (engine) => {
     for (let turns = 0; turns < 6; turns++) {
       const controller = new AbortController();
@@ -467,7 +469,7 @@ test("an aborted call rejects with ABORTED at whatever moment, and other calls o
   });
 });
 
-test("flags that are neither true nor false are refused", async () => {
+test("non-boolean flags are rejected", async () => {
   await withEngine(async (engine) => {
     for (const flag of [1, 0, "true", null, {}] as unknown as boolean[]) {
       await assert.rejects(engine.put("a", "b", { prevKv: flag }), refused);
@@ -480,7 +482,7 @@ test("flags that are neither true nor false are refused", async () => {
   });
 });
 
-test("stateChanges(), leaderChanges() and watchMembers() refuse unknown options", async () => {
+test("stateChanges(), leaderChanges() and watchMembers() reject unknown options", async () => {
   await withEngine(async (engine) => {
     const wrong = { nobody: 1 } as object;
     assert.throws(() => engine.stateChanges(wrong), refused);
@@ -490,7 +492,7 @@ test("stateChanges(), leaderChanges() and watchMembers() refuse unknown options"
   });
 });
 
-test("an update whose function never returns a value ends with its timeout or its signal", async () => {
+test("an update whose function never settles is ended by its timeout or signal", async () => {
   await withEngine(async (engine) => {
     const never = new Promise<string>(() => {});
     await assert.rejects(
@@ -517,11 +519,11 @@ test("an update whose function never returns a value ends with its timeout or it
   });
 });
 
-test("a watch that the node has refused does not count for the limit of watches, even if nobody closes it", async () => {
+test("a watch rejected by the node does not count toward the watch limit, even if never closed", async () => {
   const watchersMax = 50;
   await withEngine(
     async (engine) => {
-      // The keys of all watches together have a bound, too. So most of these are refused.
+      // The total size of watched keys is also limited, so most of these are rejected.
       const open: Watch[] = [];
       for (let i = 0; i < 2 * watchersMax; i++) {
         const watch = engine.watch("k".repeat(30_000) + i);
@@ -552,7 +554,8 @@ test("a thread that does not look at the results of its writes gets all of them 
       const long = Promise.all(Array.from({ length: 40 }, (_, i) => bytesRead(60_000 + i)));
       const short = engine.txn({ success: [{ put: "done", value: "yes" }, { get: "count" }] }, { timeoutMs: 61_000 });
       await new Promise((resolve) => setImmediate(resolve));
-      // These reads come from shared memory. So the event loop does not run, and no answer is looked at.
+      // These reads are served from shared memory, so the event loop never runs and no response is
+      // consumed.
       const until = performance.now() + 60_000;
       while ((await engine.get("done", { consistency: "eventual" })) === undefined) assert.ok(performance.now() < until);
       assert.deepEqual(new Set(await long), new Set([5 << 20]));

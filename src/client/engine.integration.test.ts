@@ -13,7 +13,7 @@ function temporaryDirectory(): string {
 
 const modes: readonly { readonly name: string; options(directory: string): EngineOptions }[] = [
   { name: "disk, inline", options: (dataDir) => ({ dataDir, thread: "inline" }) },
-  { name: "disk, in threads of its own", options: (dataDir) => ({ dataDir }) },
+  { name: "disk, in worker threads", options: (dataDir) => ({ dataDir }) },
 ];
 
 for (const mode of modes) {
@@ -33,7 +33,7 @@ for (const mode of modes) {
   });
 }
 
-test("an engine that is opened again has all acknowledged writes, and the same ids", async () => {
+test("a reopened engine has all acknowledged writes and the same IDs", async () => {
   const dataDir = temporaryDirectory();
   const first = await Engine.open({ dataDir, name: "one" });
   await first.put("a", "1");
@@ -55,7 +55,7 @@ test("an engine that is opened again has all acknowledged writes, and the same i
   rmSync(dataDir, { recursive: true });
 });
 
-test("a watch that is opened right after a restart gets only new events", async () => {
+test("a watch opened right after a restart receives only new events", async () => {
   const dataDir = temporaryDirectory();
   const first = await Engine.open({ dataDir });
   for (const key of ["a", "b", "c"]) await first.put(key, "old");
@@ -76,7 +76,7 @@ test("a watch that is opened right after a restart gets only new events", async 
   rmSync(dataDir, { recursive: true });
 });
 
-test("opening a directory that another engine has open is refused, and the error names its process", async () => {
+test("opening a directory in use by another engine is rejected, and the error names its process", async () => {
   const dataDir = temporaryDirectory();
   const engine = await Engine.open({ dataDir });
   await assert.rejects(
@@ -91,7 +91,7 @@ test("opening a directory that another engine has open is refused, and the error
   rmSync(dataDir, { recursive: true });
 });
 
-test("with waitForDirMs, a second engine waits until the first one has released the directory", async () => {
+test("with waitForDirMs, a second engine waits for the first to release the directory", async () => {
   const dataDir = temporaryDirectory();
   for (const thread of ["worker", "inline"] as const) {
     const first = await Engine.open({ dataDir });
@@ -105,13 +105,13 @@ test("with waitForDirMs, a second engine waits until the first one has released 
   rmSync(dataDir, { recursive: true });
 });
 
-test("a TIMEOUT names the timeout that the caller has given, even if the call has several steps", async () => {
+test("a TIMEOUT reports the caller's timeout, even for a multi-step call", async () => {
   const cluster = await createTestCluster({ seed: 3 });
   const [engine, ...others] = cluster.engines as [Engine, ...Engine[]];
   await engine.put("a", "1");
   const isTold = (error: unknown): boolean =>
     EngineError.is(error, "TIMEOUT") && error.details.timeoutMs === 3_000 && error.message.includes("within 3000 ms");
-  // The other members stop answering when some of the time has passed.
+  // The other members stop responding partway through the timeout.
   const change = async (): Promise<string> => {
     await cluster.clock.sleep(700);
     for (const { name } of others) cluster.pause(name);
@@ -123,7 +123,7 @@ test("a TIMEOUT names the timeout that the caller has given, even if the call ha
   await cluster.close();
 });
 
-test("a planned change of the leader logs no warning, and the loss of a leader logs one", async () => {
+test("a planned leader change logs no warning, but losing the leader does", async () => {
   const warnings: string[] = [];
   const log: NonNullable<EngineOptions["log"]> = ({ level, message }) => {
     if (level === "warn" || level === "error") warnings.push(message);
@@ -142,7 +142,7 @@ test("a planned change of the leader logs no warning, and the loss of a leader l
   await cluster.close();
 });
 
-test("close() can be called twice, and later calls are refused with CLOSED", async () => {
+test("close() is idempotent, and later calls are rejected with CLOSED", async () => {
   const engine = await Engine.open({ dataDir: "memory:" });
   await engine.waitReady();
   const watch = engine.watch("never written");
@@ -164,7 +164,7 @@ test("close() can be called twice, and later calls are refused with CLOSED", asy
   assert.equal(engine.health().live, false);
 });
 
-test("an engine tells its state, its leader and whether it is ready", async () => {
+test("an engine reports its state, leader and readiness", async () => {
   const engine = await Engine.open({ dataDir: "memory:" });
   const leader = await engine.waitReady();
   assert.equal(leader.id, engine.memberId);
@@ -184,7 +184,7 @@ test("an engine tells its state, its leader and whether it is ready", async () =
   assert.deepEqual(states, ["ready", "closed"]);
 });
 
-test("a call is refused at once if pendingCallsMax calls are already waiting", async () => {
+test("a call is rejected immediately if pendingCallsMax calls are already pending", async () => {
   const engine = await Engine.open({ dataDir: "memory:", limits: { pendingCallsMax: 10 } });
   const results = await Promise.allSettled(Array.from({ length: 30 }, (_, i) => engine.put(`k${i}`, "x")));
   const refused = results.filter((result) => result.status === "rejected");
@@ -194,7 +194,7 @@ test("a call is refused at once if pendingCallsMax calls are already waiting", a
   await engine.close();
 });
 
-test("with allowConsistencyOverride: false, a read that asks for another consistency is refused", async () => {
+test("with allowConsistencyOverride: false, a read that requests another consistency is rejected", async () => {
   const engine = await Engine.open({ dataDir: "memory:", consistency: "eventual", allowConsistencyOverride: false });
   await engine.put("a", "1");
   await assert.rejects(engine.get("a", { consistency: "linearizable" }), { code: "INVALID_ARGUMENT" });
@@ -202,7 +202,7 @@ test("with allowConsistencyOverride: false, a read that asks for another consist
   await engine.close();
 });
 
-test("Engine.open refuses options that contradict each other or are missing", async () => {
+test("Engine.open rejects contradictory or missing options", async () => {
   const refused = { code: "INVALID_ARGUMENT" };
   await assert.rejects(Engine.open({} as EngineOptions), refused);
   await assert.rejects(Engine.open({ dataDir: "memory:", datadir: "x" } as EngineOptions), refused);
@@ -229,7 +229,7 @@ test("Engine.open refuses options that contradict each other or are missing", as
   );
 });
 
-test("errors that the log function throws are ignored", async () => {
+test("errors thrown by the log function are ignored", async () => {
   const engine = await Engine.open({
     dataDir: "memory:",
     log: () => {

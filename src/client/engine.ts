@@ -1,9 +1,9 @@
-/** The embedded engine as its users see it: a running node, and a client of its cluster. */
+/** The public interface of the embedded engine: a running node that is also a client of its cluster. */
 import type { AnyEngineError, EngineError } from "../errors.ts";
 import type { CallOptions, ClusterId } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Client } from "./client.ts";
-/** Raft's leader, as this node last heard. */
+/** The Raft leader, as last known to this node. */
 export interface LeaderInfo {
   readonly id: MemberId;
   readonly term: number;
@@ -22,62 +22,62 @@ export type EngineState =
       readonly progress: number;
     }
   | { readonly kind: "ready" }
-  /** No leader is known that a majority answers. Eventual reads still work. */
+  /** No leader with a quorum is known. Eventual reads still work. */
   | { readonly kind: "noQuorum" }
   | { readonly kind: "full"; readonly error: EngineError<"NO_SPACE"> }
   /**
-   * A majority has other data than this member. Its calls reject with UNAVAILABLE until it is
-   * repaired (`cluster.repair`). The others go on.
+   * This member's data has diverged from the majority's. Its calls reject with UNAVAILABLE until it
+   * is repaired (`cluster.repair`). Other members are unaffected.
    */
   | { readonly kind: "corrupt" }
   /**
-   * The disk has failed or a file is corrupt. The application can go on. When the cause is mended,
-   * close the engine and open it again.
+   * The disk has failed or a file is corrupt. The application can keep running; once the cause is
+   * fixed, close and reopen the engine.
    */
   | { readonly kind: "failed"; readonly error: AnyEngineError }
   | { readonly kind: "removed" }
   | { readonly kind: "closed" };
 
 /**
- * A running node, and a client of its cluster. It keeps the process alive, as a server does;
- * unref() ends that. It installs no signal handlers.
+ * A running node that is also a client of its cluster. Like a server, it keeps the process alive
+ * unless unref() is called. It installs no signal handlers.
  */
 export interface Engine extends Client {
   readonly name: string;
   readonly memberId: MemberId;
-  /** A random id. It is empty until the cluster is founded, or until a node that joins is a member. */
+  /** A random ID. Empty until the cluster is bootstrapped or a joining node has become a member. */
   readonly clusterId: ClusterId;
   readonly state: EngineState;
   stateChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<EngineState>;
   /**
-   * Resolves when a leader of the current term has committed an entry. Other calls wait for that
-   * by themselves, so this is for health checks.
+   * Resolves once a leader has committed an entry in the current term. Other calls wait for this
+   * automatically, so it is meant for health checks.
    */
   waitReady(options?: CallOptions): Promise<LeaderInfo>;
   /**
-   * Says whether this node is Raft's leader, as it last heard. Use it for load balancers and
-   * dashboards. Never use it to decide "I am the only one".
+   * Returns whether this node last knew itself to be the Raft leader. Suitable for load balancers
+   * and dashboards, but never for mutual exclusion.
    */
   isLeader(): boolean;
   leader(): LeaderInfo | undefined;
   leaderChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<LeaderInfo | undefined>;
-  /** Returns what the application can answer at /livez and /readyz. */
+  /** Returns liveness and readiness, for the application's /livez and /readyz endpoints. */
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] };
   /**
-   * Returns the metrics of this member in the text format of Prometheus. None of them is about the
-   * process, so you can append the text to that of your own registry. It never rejects.
+   * Returns this member's metrics in the Prometheus text format. They include no process metrics,
+   * so you can append them to your own registry's output. Never rejects.
    */
   metrics(): Promise<string>;
   /**
-   * Returns a client that has only the rights of this user, whether auth is on or off. Hand it to a
-   * plugin or a request. It guards against mistakes, not against hostile code in the process. A user
-   * that does not exist has no role. Closing the client ends only what it made.
+   * Returns a client restricted to this user's permissions, whether or not auth is enabled, for use
+   * by a plugin or request handler. It guards against mistakes, not against malicious code in the
+   * process. A nonexistent user has no roles. Closing the client closes only what it created.
    */
   as(user: string): Client;
   /**
-   * With `leave`, the member first leaves its cluster for good, if the others keep a majority. That
-   * may take `closeTimeoutMs` more. Otherwise the log says why it stays a member. Its directory
-   * cannot be used again after it has left.
+   * With `leave`, the member first leaves the cluster permanently, which may take an additional
+   * `closeTimeoutMs`. If the others would lose quorum, it stays a member and logs why. The data
+   * directory cannot be reused after leaving.
    */
   close(options?: CloseOptions): Promise<void>;
   ref(): this;

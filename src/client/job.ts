@@ -1,102 +1,122 @@
-/** Jobs that run on one replica, and keys that show that a replica lives. */
+/**
+ * Types for jobs that run on one replica at a time, and for presence keys that signal a replica's
+ * liveness.
+ */
 import type { CallOptions, Value } from "./kv.ts";
 import type { HeldContext, HoldingOptions } from "./lock.ts";
 
 /** `heldMsMax` limits each run of the function. */
 export interface JobOptions extends HoldingOptions {
   /**
-   * Gets each error of the function, LOST if the lock is lost during a run, and whatever keeps the
-   * job from starting, except an outage. By default these become warnings of the process.
+   * Receives errors thrown by the function, LOST if the lock is lost during a run, and any error
+   * other than an outage that keeps the job from starting. By default, these are emitted as process
+   * warnings.
    */
   readonly onError?: ((error: unknown) => unknown) | undefined;
-  /** Closes the job when it aborts. */
+  /** Closes the job when aborted. */
   readonly signal?: AbortSignal | undefined;
 }
 
 export interface SingletonOptions extends JobOptions {
   /**
-   * Decides what follows when the function returns. With "restart", the default, it runs again on
-   * some replica. With "stop" this replica closes its job, and the others go on.
+   * What happens when the function returns. With "restart" (the default), it runs again on some
+   * replica. With "stop", this replica closes its job and the others continue.
    */
   readonly onReturn?: "restart" | "stop" | undefined;
   /**
-   * The pause between two runs. The default is 1,000. A replica whose runs keep failing doubles
-   * its own pause each time, up to a minute.
+   * Delay between runs; defaults to 1,000. A replica whose runs keep failing backs off, doubling
+   * its delay up to one minute.
    */
   readonly restartDelayMs?: number | undefined;
 }
 
-/** The part that one replica has in a job. */
+/** One replica's handle on a job. */
 export interface Singleton extends AsyncDisposable {
   readonly name: string;
-  /** It is "stopping" when the signal has aborted and the function has not settled yet. */
+  /** "stopping" means that the signal has aborted but the function has not settled yet. */
   readonly state: "waiting" | "running" | "stopping" | "closed";
   /**
-   * Aborts the function's signal, waits until it has settled, and lets another replica take over.
-   * So the function itself must not await this. Only `timeoutMs` and `signal` make it reject. They
-   * end the waiting, and the job is still handed over only after the function has settled.
+   * Aborts the function's signal, waits for the function to settle, and lets another replica take
+   * over. The function itself must therefore not await this. Rejects only on `timeoutMs` or
+   * `signal`, which end the wait; the job still moves to another replica only after the function
+   * settles.
    */
   close(options?: CallOptions): Promise<void>;
 }
 
-/** A tick that the schedule will not start. */
+/** An occurrence that the schedule will not run. */
 export interface SkippedTick {
   readonly scheduledAt: Date;
-  /** After 3,000 skipped ticks in a row, one last report covers every tick from `scheduledAt` through this one. */
+  /**
+   * After 3,000 consecutive skips, one final report covers all occurrences from `scheduledAt`
+   * through this one.
+   */
   readonly through?: Date;
   /**
-   * "missed" says that no replica could start it in time, and "overlap" that an earlier run went
-   * on. "unconfirmed" says that a replica failed right after its claim, or that the cluster was
-   * restored from an earlier backup. The tick may have been started or reported then.
+   * Why the occurrence was skipped:
+   *
+   *   - "missed": no replica could start it in time.
+   *   - "overlap": an earlier run was still in progress.
+   *   - "unconfirmed": a replica failed right after claiming it, or the cluster was restored from
+   *     an earlier backup. It may already have been started or reported.
    */
   readonly reason: "missed" | "overlap" | "unconfirmed";
 }
 
 /** Exactly one of `cron` and `everyMs` must be given. */
 export interface ScheduleOptions extends JobOptions {
-  /** A cron expression with five fields, or with six if seconds come first. */
+  /** A cron expression with five fields, or six with leading seconds. */
   readonly cron?: string | undefined;
-  /** The ticks are the multiples of this time since the Unix epoch. It is at least 10. */
+  /** Runs at every multiple of this interval since the Unix epoch. At least 10. */
   readonly everyMs?: number | undefined;
-  /** The zone of `cron`, such as "Europe/Berlin". The default is "UTC", whatever the machine has. */
+  /**
+   * The time zone for `cron`, such as "Europe/Berlin". Defaults to "UTC", regardless of the system
+   * time zone.
+   */
   readonly timeZone?: string | undefined;
   /**
-   * Decides which ticks run after an outage: the "latest" one, which is the default, or "all" in
-   * their order. "skip" is "latest" with a `misfireGraceMs` of one second.
+   * Misfire policy after an outage: run only the "latest" occurrence (the default), or "all" of
+   * them in order. "skip" is "latest" with a `misfireGraceMs` of one second.
    */
   readonly missed?: "latest" | "skip" | "all" | undefined;
-  /** A tick that cannot start within this time is skipped as "missed". Default: no limit, or 1,000 with `missed: "skip"`. */
+  /**
+   * An occurrence that cannot start within this time is skipped as "missed". Defaults to no limit,
+   * or to 1,000 with `missed: "skip"`.
+   */
   readonly misfireGraceMs?: number | undefined;
-  /** Decides about a tick that comes during a run. The default is "skip". "allow" permits 100 runs at once. */
+  /**
+   * Policy for an occurrence that falls due during a run. Defaults to "skip"; "allow" permits up to
+   * 100 concurrent runs.
+   */
   readonly overlap?: "skip" | "allow" | undefined;
-  /** Is called for each tick that does not run, on the replica that has the schedule then. */
+  /** Called for each skipped occurrence, on the replica that owns the schedule at the time. */
   readonly onSkipped?: ((tick: SkippedTick) => unknown) | undefined;
 }
 
 export interface ScheduleContext extends HeldContext {
-  /** The instant of the tick. It is earlier than now if the tick was missed. */
+  /** The scheduled time of this run, which is in the past if the occurrence was missed. */
   readonly scheduledAt: Date;
 }
 
 export interface Schedule extends Singleton {
-  /** The next tick by this machine's clock, on whichever replica it runs. It is undefined after close(). */
+  /** The next occurrence by the local clock, whichever replica will run it. Undefined after close(). */
   readonly nextAt: Date | undefined;
 }
 
-/** `signal` and `timeoutMs` concern only the first put. */
+/** `signal` and `timeoutMs` apply only to the initial put. */
 export interface RegisterOptions extends CallOptions, Pick<HoldingOptions, "appLagMsMax"> {
-  /** If the process dies, its key stays at most this long. The default is 10,000. */
+  /** Maximum time that the key outlives the process. Defaults to 10,000. */
   readonly ttlMs?: number | undefined;
 }
 
-/** A key that this process keeps in the store. */
+/** An ephemeral key that this process keeps alive. */
 export interface Presence extends AsyncDisposable {
-  /** The key as text. Throws INVALID_ARGUMENT if it is not UTF-8. */
+  /** The key as a string. Throws INVALID_ARGUMENT if it is not valid UTF-8. */
   readonly key: string;
-  /** It is "absent" while the lease is lost, and while another process has the key. */
+  /** "absent" while the lease is lost or another process owns the key. */
   readonly state: "present" | "absent" | "closed";
-  /** Changes the value. While the key is absent, the value is only kept for its return. */
+  /** Changes the value. While the key is absent, the value is saved for when it is restored. */
   update(value: Value, options?: CallOptions): Promise<void>;
-  /** Deletes the key, unless another process has it. It never rejects, as Lease.close(). */
+  /** Deletes the key unless another process owns it. Like Lease.close(), never rejects. */
   close(): Promise<void>;
 }

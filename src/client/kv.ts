@@ -1,4 +1,4 @@
-/** Keys, values, ranges of keys, and the answers about them. */
+/** Types for keys, values, key ranges and the results of key-value operations. */
 import type { Consistency } from "../node/context/boundary.ts";
 import type { Lease } from "./lease.ts";
 
@@ -6,22 +6,22 @@ export type { Consistency } from "../node/context/boundary.ts";
 
 export type Key = string | Uint8Array;
 export type Value = string | Uint8Array;
-/** Bytes that the caller gets. They belong to the caller. */
+/** Bytes returned to, and owned by, the caller. */
 export type Bytes = Uint8Array<ArrayBuffer>;
 
 /**
- * A place in the history of the data. An empty store is at revision 1. Each request that changes
- * something adds 1.
+ * A position in the MVCC history. An empty store is at revision 1, and each request that changes
+ * data increments it.
  */
 export type Revision = number;
 
-/** 16 lower-case hex digits. */
+/** 16 lowercase hex digits. */
 export type LeaseId = string;
 
 export type ClusterId = string;
 /**
- * Selects keys. `end` is exclusive. An empty prefix is refused, so that a mistake cannot select
- * everything.
+ * Selects keys. `end` is exclusive. An empty prefix is rejected, so that everything cannot be
+ * selected by accident.
  */
 export type KeyRange = { readonly prefix: Key } | { readonly start: Key; readonly end?: Key } | { readonly all: true };
 
@@ -31,63 +31,64 @@ export type Target = Key | KeyRange;
 export interface CallOptions {
   readonly signal?: AbortSignal | undefined;
   /**
-   * The deadline of the whole call, with waiting, new attempts and failovers. The default is the
-   * engine's `timeoutMs`, which is 5,000. Infinity waits for ever. If there has been no majority
-   * for longer than this already, a call that needs one rejects at once with UNAVAILABLE.
+   * Deadline for the whole call, including queueing, retries and failover. Defaults to the engine's
+   * `timeoutMs` (5,000); Infinity disables it. If quorum has already been lost for longer than
+   * this, a call that needs it fails fast with UNAVAILABLE.
    */
   readonly timeoutMs?: number | undefined;
 }
 
 export interface ReadOptions extends CallOptions {
-  /** The default is the engine's `consistency`, which is "linearizable". */
+  /** Defaults to the engine's `consistency` ("linearizable"). */
   readonly consistency?: Consistency | undefined;
   /**
-   * Reads the data as they were at this past revision. Rejects with COMPACTED or FUTURE_REVISION
-   * if that is not possible.
+   * Reads the data as of this past revision. Rejects with COMPACTED or FUTURE_REVISION if it is
+   * unavailable.
    */
   readonly revision?: Revision | undefined;
   /**
-   * Waits until the node that answers has applied this revision. So you can read your own write on
-   * any node, at any consistency.
+   * Waits until the responding node has applied this revision, which gives read-your-writes on any
+   * node at any consistency level.
    */
   readonly minRevision?: Revision | undefined;
   /**
-   * Only with "eventual". The answer contains every write that was acknowledged at least this many
-   * milliseconds before the call. If the node has not heard from a majority recently enough, it
-   * asks one first. It rejects with TIMEOUT or UNAVAILABLE if none answers.
+   * Bounded staleness, for "eventual" reads only. The result includes every write acknowledged at
+   * least this many milliseconds before the call. If the node has not heard from a quorum recently
+   * enough, it contacts one first, and rejects with TIMEOUT or UNAVAILABLE if that fails.
    *
-   * Without this option the result may be of any age, but never older than a state that the member
-   * has served before: after a restart, reads wait until it has caught up, which needs a quorum.
-   * Infinity skips that wait, and accepts whatever the member has applied so far, even an empty store.
+   * Without this option the result may be arbitrarily stale, but never older than a state that the
+   * member has served before: after a restart, reads wait until it has caught up, which needs a
+   * quorum. Infinity skips that wait and accepts whatever the member has applied so far, even an
+   * empty store.
    */
   readonly stalenessMsMax?: number | undefined;
 }
 
-/** The place of a key in history, without its value. */
+/** A key and its MVCC metadata, without the value. */
 export interface KeyMeta {
   /**
-   * The key as text. Throws INVALID_ARGUMENT if the key is not UTF-8, because replaced characters
-   * would name another key. Use keyBytes then.
+   * The key as a string. Throws INVALID_ARGUMENT if it is not valid UTF-8, because replacement
+   * characters would name a different key; use keyBytes in that case.
    */
   readonly key: string;
   readonly keyBytes: Bytes;
   readonly createRevision: Revision;
   readonly modRevision: Revision;
-  /** How often the key was written since it was created. The first write makes it 1. */
+  /** Number of writes to the key since it was created, starting at 1. */
   readonly version: number;
   readonly lease: LeaseId | undefined;
 }
 
 export interface KeyValue extends KeyMeta {
   readonly value: Bytes;
-  /** Returns the value as text. Throws INVALID_ARGUMENT if it is not UTF-8. */
+  /** Returns the value as a string. Throws INVALID_ARGUMENT if it is not valid UTF-8. */
   text(): string;
-  /** Returns the value as JSON. Throws INVALID_ARGUMENT if it is not JSON. */
+  /** Parses the value as JSON. Throws INVALID_ARGUMENT if it is not valid JSON. */
   json(): unknown;
 }
 
 export interface RangeOptions extends ReadOptions {
-  /** The largest number of key-values. `more` says whether there are others. */
+  /** Maximum number of key-values to return. `more` indicates whether any were left out. */
   readonly limit?: number | undefined;
   readonly sortBy?: "key" | "version" | "createRevision" | "modRevision" | "value" | undefined;
   readonly order?: "ascending" | "descending" | undefined;
@@ -101,39 +102,39 @@ export interface RangeOptions extends ReadOptions {
 export interface RangeResult<T extends KeyMeta = KeyValue> {
   readonly kvs: readonly T[];
   readonly more: boolean;
-  /** The number of all keys in the range, and not only of those in `kvs`. */
+  /** Total number of keys in the range, including those not in `kvs`. */
   readonly count: number;
-  /** The revision of the whole answer. A watch from the next revision misses nothing. */
+  /** The revision at which the range was read. A watch from the next revision misses nothing. */
   readonly revision: Revision;
 }
 
-/**
- * A range that is read as a stream, in bounded memory and as of one revision. Leaving the loop
- * closes it.
- */
+/** A range streamed from one revision in bounded memory. Breaking out of the loop closes it. */
 export interface Scan<T extends KeyMeta = KeyValue> extends AsyncIterable<T>, AsyncDisposable {
-  /** Resolves with the revision when it is known. */
+  /** Resolves with the revision once it is known. */
   ready(): Promise<{ readonly revision: Revision }>;
   close(): Promise<void>;
 }
 
 export interface PutOptions extends CallOptions {
-  /** The key goes when this lease ends. Rejects with NOT_FOUND if there is no such lease. */
+  /**
+   * Attaches the key to a lease, deleting it when the lease ends. Rejects with NOT_FOUND if the
+   * lease does not exist.
+   */
   readonly lease?: LeaseId | Lease | undefined;
-  /** The key goes after this time, unless it is written again. */
+  /** The key expires after this TTL unless it is written again. */
   readonly ttlMs?: number | undefined;
   /**
-   * Leaves the key on the lease that it has. You cannot combine it with `lease` and `ttlMs`.
-   * Rejects with NOT_FOUND if there is no such key.
+   * Keeps the key's current lease. Cannot be combined with `lease` or `ttlMs`. Rejects with
+   * NOT_FOUND if the key does not exist.
    */
   readonly ignoreLease?: boolean | undefined;
   readonly prevKv?: boolean | undefined;
 }
 
-/** `lease` and `ttlMs` are used only if the increment creates the key. */
+/** `lease` and `ttlMs` apply only if the increment creates the key. */
 export interface IncrementOptions extends CallOptions {
   readonly lease?: LeaseId | Lease | undefined;
-  /** The key goes this long after its creation, however often it is incremented. */
+  /** The key expires this long after its creation; later increments do not extend the TTL. */
   readonly ttlMs?: number | undefined;
 }
 

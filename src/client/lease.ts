@@ -1,69 +1,66 @@
-/** Leases, and the interface of everything that somebody holds by renewing it. */
+/** Leases, and the common interface of everything that is held through keep-alives. */
 import type { Bytes, LeaseId, CallOptions } from "./kv.ts";
 
-/** close() of a lease or a lock waits at most this long for the cluster. */
+/** Maximum time that close() on a lease or lock waits for the cluster. */
 export const LEASE_CLOSE_MS = 1_000;
 
-/** Something that its holder has only as long as it is renewed. */
+/** A resource that is held only as long as it is kept alive. */
 export interface Held extends AsyncDisposable {
   /**
-   * Aborts when the holder can no longer rely on this, which is before the members let another in.
-   * The reason is an EngineError with the code LOST.
+   * Aborts when the holder can no longer rely on the resource, which is before the cluster lets
+   * anyone else acquire it. The reason is an EngineError with code LOST.
    */
   readonly signal: AbortSignal;
   /**
-   * Returns how long the holder can still rely on this if nothing renews it. It is 0 when it is
-   * lost. The time counts from the moment at which the last successful renewal was sent. It is
-   * computed at the call, from the monotonic clock and the wall clock, and the smaller result
-   * counts. So it is right even if timers could not fire, or if the machine was suspended.
+   * Returns how long the holder can still rely on the resource without another keep-alive, or 0
+   * once it is lost. The time is measured from when the last successful keep-alive was sent. Each
+   * call takes the smaller of the monotonic and wall clock results, so it is correct even if timers
+   * could not fire or the machine was suspended.
    */
   remainingMs(): number;
   /**
-   * Throws LOST if the holder can no longer rely on this. Call it after long synchronous work,
-   * because a blocked event loop delays `signal`.
+   * Throws LOST if the holder can no longer rely on the resource. Call it after long synchronous
+   * work, because a blocked event loop delays `signal`.
    */
   throwIfLost(): void;
 }
 
 export interface LeaseOptions extends CallOptions {
   /**
-   * The time to live is from 1 to 9,000,000,000,000 ms. With `keepAlive` it must be at least three
-   * times `heartbeatMs`.
+   * The TTL, from 1 to 9,000,000,000,000 ms. With `keepAlive`, it must be at least three times
+   * `heartbeatMs`.
    */
   readonly ttlMs: number;
-  /** The default is a random id. Rejects with ALREADY_EXISTS if somebody has this id. */
+  /** Defaults to a random ID. Rejects with ALREADY_EXISTS if the ID is in use. */
   readonly id?: LeaseId | undefined;
   /**
-   * Renews the lease until it is closed. The node's thread does it, so a blocked application does
-   * not stop it, unless `thread` is "inline". The default is true.
+   * Keeps the lease alive until it is closed. Keep-alives run on the node's thread, so a blocked
+   * application does not stop them unless `thread` is "inline". Defaults to true.
    */
   readonly keepAlive?: boolean | undefined;
   /**
-   * If the application's own thread has not run for this long, it hangs, and the renewals stop.
-   * The default is 30,000, and at least 10 is allowed.
+   * Keep-alives stop if the application's thread is blocked for this long, since it is presumed
+   * hung. At least 10; defaults to 30,000.
    */
   readonly appLagMsMax?: number | undefined;
 }
 
-/** Closing a lease revokes it, and so deletes its keys. */
+/** Closing a lease revokes it, which deletes its keys. */
 export interface Lease extends Held {
   readonly id: LeaseId;
   readonly ttlMs: number;
-  /**
-   * Renews the lease once, by hand. Rejects with LOST if it is lost, or if the members no longer
-   * have it.
-   */
+  /** Sends one keep-alive manually. Rejects with LOST if the lease is lost or no longer exists. */
   renew(options?: CallOptions): Promise<{ readonly ttlMs: number }>;
   /**
-   * Ends the lease and deletes its keys at one revision. The lease counts as lost from the moment
-   * of the call. It also resolves if the members no longer have the lease.
+   * Revokes the lease and deletes its keys at one revision. The lease counts as lost from the
+   * moment of the call. Also resolves if the lease no longer exists.
    */
   revoke(options?: CallOptions): Promise<void>;
-  /** Stops the renewals without ending the lease. The keys stay until its time is over. */
+  /** Stops the keep-alives without revoking the lease. Its keys remain until it expires. */
   abandon(): void;
   /**
-   * Tries revoke() for a second, and then lets the lease run out. It never rejects, so it is safe
-   * in a `finally`.
+   * Attempts revoke() for up to a second, then leaves the lease to expire. Never rejects, so it is
+   * safe in a `finally` block.
    */
   close(): Promise<void>;
 }
@@ -72,25 +69,25 @@ export interface LeaseInfo {
   readonly id: LeaseId;
   readonly ttlMs: number;
   /**
-   * The time that is left, by the lease clock of the member that answers. On a follower it is too
-   * large by the time that a message from the leader takes.
+   * Remaining TTL by the responding member's lease clock. A follower overestimates it by the
+   * message latency from the leader.
    */
   readonly remainingMs: number;
-  /** The keys in the order of their bytes. The list is empty unless you ask for them. */
+  /** The attached keys in byte order. Empty unless requested. */
   readonly keys: readonly Bytes[];
 }
 
-/** All leases of the cluster, also those of other clients. */
+/** Operations on any lease in the cluster, including those of other clients. */
 export interface Leases {
-  /** Returns all ids. The lease that ends first comes first. */
+  /** Returns all lease IDs, earliest expiry first. */
   list(options?: CallOptions): Promise<readonly LeaseId[]>;
-  /** Returns undefined if there is no such lease. */
+  /** Returns undefined if the lease does not exist. */
   get(id: LeaseId, options?: CallOptions & { readonly keys?: boolean | undefined }): Promise<LeaseInfo | undefined>;
-  /** Rejects with NOT_FOUND if there is no such lease. An expired lease never comes back. */
+  /** Rejects with NOT_FOUND if the lease does not exist. An expired lease cannot be revived. */
   renew(id: LeaseId, options?: CallOptions): Promise<{ readonly ttlMs: number }>;
   /**
-   * Ends the lease and deletes its keys, all at one revision. Rejects with NOT_FOUND if there is
-   * no such lease.
+   * Revokes the lease and deletes its keys at one revision. Rejects with NOT_FOUND if the lease
+   * does not exist.
    */
   revoke(id: LeaseId, options?: CallOptions): Promise<void>;
 }

@@ -1,36 +1,37 @@
-/** Locks and elections as their users see them. docs/guides/locks.md says what a lock cannot promise. */
+/** Public types for locks and leader election. See docs/guides/locks.md for what a lock cannot guarantee. */
 import type { CallOptions, KeyValue, ReadOptions, Value } from "./kv.ts";
 import type { Held } from "./lease.ts";
 import type { Op, Txn, TxnResult } from "./transaction.ts";
 
-/** How a lock, a leadership or a job is held. */
+/** Options for holding a lock, leadership or job. */
 export interface HoldingOptions {
-  /** If the holder dies, the next one waits at most this long. The default is 10,000. */
+  /** Maximum time that the next waiter is delayed if the holder dies. Defaults to 10,000. */
   readonly ttlMs?: number | undefined;
-  /** The value of the holder's key, by which a TIMEOUT names it. The default is "HOST/PID". */
+  /** The value of the holder's key, which identifies it in TIMEOUT errors. Defaults to "HOST/PID". */
   readonly owner?: string | undefined;
-  /** The renewals stop if the application's thread has not run for this long. The default is 30,000. */
+  /** Keep-alives stop if the application's thread is blocked for this long. Defaults to 30,000. */
   readonly appLagMsMax?: number | undefined;
   /**
-   * After this time the holder's signal aborts, and the next one is let in. That ends a holder
-   * which hangs in an `await`. By default there is no limit.
+   * Maximum hold time, after which the holder's signal aborts and the next waiter acquires the
+   * lock. Guards against a holder stuck in an `await`. Unlimited by default.
    */
   readonly heldMsMax?: number | undefined;
 }
 
-/** `signal` and `timeoutMs` concern only the waiting. They have no effect on a lock that is held. */
+/** `signal` and `timeoutMs` apply only to acquisition and have no effect once the lock is held. */
 export interface LockOptions extends HoldingOptions, CallOptions {}
 
-/** Everybody who works under a lock gets this. Its members also work when destructured. */
+/** The context passed to code that runs under a lock. Safe to destructure. */
 export interface HeldContext extends Pick<Held, "signal" | "remainingMs" | "throwIfLost"> {
   /**
-   * The revision at which the holder's key was created. Each holder of a name has a higher token
-   * than all before it. Send it with each write to another system, and refuse lower ones there.
+   * The fencing token: the create revision of the holder's key, which is higher than that of every
+   * earlier holder of the same name. Send it with every write to an external system, and have that
+   * system reject lower tokens.
    */
   readonly token: number;
   /**
-   * Does the transaction only if the lock is held at the revision at which it is applied.
-   * Otherwise it rejects with LOST, and neither branch has run.
+   * Runs the transaction only if the lock is still held at the revision at which it is applied.
+   * Otherwise rejects with LOST, and neither branch runs.
    */
   txn<const S extends readonly Op[] = readonly [], const F extends readonly Op[] = readonly []>(
     txn: Txn<S, F>,
@@ -38,39 +39,42 @@ export interface HeldContext extends Pick<Held, "signal" | "remainingMs" | "thro
   ): Promise<TxnResult<S, F>>;
 }
 
-/** A lock that is held. Its signal also aborts if somebody deletes its key or revokes its lease. */
+/** A held lock. Its signal also aborts if its key is deleted or its lease is revoked. */
 export interface Lock extends Held, HeldContext {
   readonly name: string;
-  /** The name, a slash, and the id of the lock's lease, as in etcd's package `concurrency`. */
+  /** The name, a slash and the lock's lease ID, as in etcd's `concurrency` package. */
   readonly key: string;
-  /** Aborts the signal and lets the next one in. Rejects if the cluster does not confirm that. */
+  /**
+   * Aborts the signal and passes the lock to the next waiter. Rejects if the cluster does not
+   * confirm the release.
+   */
   release(options?: CallOptions): Promise<void>;
-  /** Tries release() for a second, and then lets the lease run out. It never rejects. */
+  /** Attempts release() for up to a second, then leaves the lease to expire. Never rejects. */
   close(): Promise<void>;
 }
 
 export interface CampaignOptions extends LockOptions {
-  /** Observers see this value while this candidate leads. The default is `owner`. */
+  /** The value that observers see while this candidate leads. Defaults to `owner`. */
   readonly value?: Value | undefined;
 }
 
-/** Chooses one leader among applications. That leader has nothing to do with Raft's. */
+/** Leader election among application instances, unrelated to Raft leadership. */
 export interface Election {
-  /** Resolves when all earlier candidates are gone. Without `timeoutMs` it waits without a limit. */
+  /** Resolves once all earlier candidates are gone. Waits indefinitely unless `timeoutMs` is set. */
   campaign(options?: CampaignOptions): Promise<Leadership>;
   /** Returns the leader's key and value, or undefined if there is no candidate. */
   leader(options?: ReadOptions): Promise<KeyValue | undefined>;
   /**
-   * Yields what leader() returns, now and after each change. A slow reader gets only the latest.
-   * The loop ends without an error when the signal aborts or the client closes.
+   * Yields the current result of leader(), then each change. A slow consumer sees only the latest.
+   * Iteration ends without an error when the signal aborts or the client closes.
    */
   observe(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<KeyValue | undefined>;
 }
 
-/** An election that was won. It is a lock whose value others observe. */
+/** Leadership won in an election: a lock whose value others can observe. */
 export interface Leadership extends Omit<Lock, "release"> {
-  /** Changes the value without a new election. Rejects with LOST. */
+  /** Changes the value without a new election. Rejects with LOST if leadership was lost. */
   proclaim(value: Value, options?: CallOptions): Promise<void>;
-  /** Does what Lock.release() does. */
+  /** Equivalent to Lock.release(). */
   resign(options?: CallOptions): Promise<void>;
 }

@@ -1,6 +1,6 @@
 /**
- * Tests RaftNode with its node in another thread and in this one: the answers, and what a state
- * machine that misbehaves does to its node.
+ * Tests RaftNode inline and in a worker thread: its responses, and how it handles a misbehaving
+ * state machine.
  */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -39,8 +39,8 @@ const ways: Record<string, (shared: Shared, options?: TallyOptions) => Promise<R
 };
 
 for (const [way, open] of Object.entries(ways)) {
-  describe(`a node with its user's machine ${way}`, () => {
-    test("a node answers each command, reads at every consistency, and has all commands when it is opened again", async () => {
+  describe(`a node with a user state machine ${way}`, () => {
+    test("a node responds to each command, reads at every consistency level, and has all commands after reopening", async () => {
       const dataDir = newDirectory();
       const node = await open({ dataDir });
       const answers = await Promise.all(["a", "b", "c"].map((each) => node.propose(bytes(each))));
@@ -64,7 +64,7 @@ for (const [way, open] of Object.entries(ways)) {
       await assert.rejects(again.propose(bytes("e")), { code: "CLOSED", mayHaveApplied: false });
     });
 
-    test("commands that are proposed at once are answered in the order of the calls", async () => {
+    test("concurrent proposals are answered in call order", async () => {
       const node = await open({ dataDir: "memory:" });
       const proposed = Array.from({ length: 3_000 }, (_, i) => node.propose(bytes(`command ${i}`)));
       const counts = (await Promise.all(proposed)).map((answer) => answerOf(answer).count);
@@ -77,7 +77,7 @@ for (const [way, open] of Object.entries(ways)) {
       await node.close();
     });
 
-    test("a query for which the machine throws, or returns no bytes, rejects only its own call", async () => {
+    test("a query for which the state machine throws or returns no bytes rejects only its own call", async () => {
       const node = await open({ dataDir: "memory:" });
       const [thrown, odd, fine] = await Promise.allSettled(["throw", "text", "count"].map((each) => node.read(bytes(each))));
       assert.ok(thrown?.status === "rejected" && EngineError.is(thrown.reason, "INVALID_ARGUMENT"));
@@ -94,7 +94,7 @@ for (const [way, open] of Object.entries(ways)) {
       ["answer text", /the state machine .* answers each command of entry \d+ with bytes/],
       ["answer later", /the state machine .* answers each command of entry \d+ with bytes/],
     ] as const) {
-      test(`a machine that breaks its contract stops its node, and not the process: ${command}`, async () => {
+      test(`a state machine that violates its contract stops its node but not the process: ${command}`, async () => {
         const logged: LogRecord[] = [];
         const node = await open({ dataDir: "memory:", log: (record) => logged.push(record) });
         await node.propose(bytes("before"));
@@ -110,7 +110,7 @@ for (const [way, open] of Object.entries(ways)) {
       });
     }
 
-    test("a slow machine that delays its node is logged", async () => {
+    test("a slow state machine that stalls its node is logged", async () => {
       const logged: LogRecord[] = [];
       const node = await open({ dataDir: "memory:", log: (record) => logged.push(record) });
       await node.propose(bytes("spin 120"));
@@ -122,7 +122,7 @@ for (const [way, open] of Object.entries(ways)) {
   });
 }
 
-test("options, commands and queries are checked before anything is sent", async () => {
+test("options, commands and queries are validated before anything is sent", async () => {
   const dataDir = "memory:";
   const invalid = (argument: string): object => ({ code: "INVALID_ARGUMENT", details: { argument } });
   const isInvalid = (argument: string) => (error: unknown) => {
@@ -165,7 +165,7 @@ test("options, commands and queries are checked before anything is sent", async 
   await node.close();
 });
 
-test("an aborted command that was already sent says that it may have been applied", async () => {
+test("a command aborted after it was sent reports that it may have been applied", async () => {
   const node = await openRaftNode({ dataDir: "memory:", thread: "inline", stateMachine: () => new TallyMachine() });
   await node.waitReady();
   const controller = new AbortController();
@@ -176,7 +176,7 @@ test("an aborted command that was already sent says that it may have been applie
   await node.close();
 });
 
-test("a directory with key-value data cannot be opened as a user's state machine, and the reverse", async () => {
+test("a key-value directory cannot be opened with a user state machine, and vice versa", async () => {
   const machine = newDirectory();
   const data = newDirectory();
   const stateMachine = { module };
@@ -193,14 +193,14 @@ test("a directory with key-value data cannot be opened as a user's state machine
   await (await openRaftNode({ dataDir: machine, stateMachine })).close();
 });
 
-test("a machine's close is called once, when its node is closed", async () => {
+test("a state machine's close is called once, when its node closes", async () => {
   const machine = new TallyMachine();
   const node = await openRaftNode({ dataDir: "memory:", thread: "inline", stateMachine: () => machine });
   await Promise.all([node.close(), node.close()]);
   assert.equal(machine.closed, 1);
 });
 
-test("a machine whose close does not end does not keep its node from closing", async () => {
+test("a state machine whose close hangs does not prevent its node from closing", async () => {
   const machine = new TallyMachine();
   const hanging = Object.assign(machine, { close: () => new Promise<void>(() => {}) });
   const node = await openRaftNode({

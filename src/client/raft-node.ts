@@ -1,4 +1,4 @@
-/** The types of `d-engine/raft`: a node that runs a state machine of its user. */
+/** Types for `d-engine/raft`: a node that runs a custom state machine. */
 import type { OpenStateMachine } from "../node/context/state-machine.ts";
 import type { ModuleRef } from "../storage/records/record-store.ts";
 import type { Bytes, CallOptions, ClusterId, ReadOptions } from "./kv.ts";
@@ -7,20 +7,20 @@ import type { Members } from "./cluster.ts";
 import type { EngineState, LeaderInfo } from "./engine.ts";
 import type { EngineOptions, LimitOptions } from "./options/engine-options.ts";
 
-/** The options of `read()`. They mean the same as for an engine's reads. */
+/** Options for `read()`, with the same meaning as for an engine's reads. */
 export type QueryOptions = Omit<ReadOptions, "revision" | "minRevision">;
 
-/** The answer to a command. */
+/** The result of a command. */
 export interface Proposed {
-  /** The index of its entry in the log. Other commands may share the entry. */
+  /** The log index of the command's entry, which other commands may share. */
   readonly index: number;
-  /** The answer of the state machine on this node. It belongs to the caller. */
+  /** The local state machine's result. The caller owns the bytes. */
   readonly answer: Bytes;
 }
 
 /**
- * A running node. It keeps the process alive, as a server does; unref() ends that. It installs no
- * signal handlers.
+ * A running node. Like a server, it keeps the process alive unless unref() is called. It installs
+ * no signal handlers.
  */
 export interface RaftNode {
   readonly name: string;
@@ -29,55 +29,52 @@ export interface RaftNode {
   readonly state: EngineState;
   stateChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<EngineState>;
   /**
-   * Resolves with the state machine's answer, when a majority has the command on disk and this
-   * node has applied it. You can call it on any node. Commands of one tick travel together, and
-   * each gets its own answer. A command has at most `limits.requestBytesMax`.
+   * Resolves with the state machine's result once the command is durable on a quorum and applied on
+   * this node. Can be called on any node. Commands from the same event-loop tick are batched, but
+   * each gets its own result. A command is limited to `limits.requestBytesMax`.
    */
   propose(command: Uint8Array, options?: CallOptions): Promise<Proposed>;
   /**
-   * Returns the state machine's answer to a query. With "linearizable", the default, the state has
-   * every command that was answered before this call. "lease" promises the same while the leader's
-   * lease holds, and needs no round. "eventual" uses what this node has applied. Rejects with
-   * INVALID_ARGUMENT if the machine throws.
+   * Runs a query against the state machine. With "linearizable" (the default), the state reflects
+   * every command that completed before this call. "lease" gives the same guarantee without a round
+   * trip while the leader's lease is valid. "eventual" uses whatever this node has applied. Rejects
+   * with INVALID_ARGUMENT if the state machine throws.
    */
   read(query: Uint8Array, options?: QueryOptions): Promise<Bytes>;
   /**
-   * Resolves when a leader of the current term has committed an entry. Other calls wait for that
-   * by themselves, so this is for health checks.
+   * Resolves once a leader has committed an entry in the current term. Other calls wait for this
+   * automatically, so it is meant for health checks.
    */
   waitReady(options?: CallOptions): Promise<LeaderInfo>;
-  /**
-   * Says whether this node is Raft's leader, as it last heard. Never use it to decide "I am the
-   * only one".
-   */
+  /** Returns whether this node last knew itself to be the Raft leader. Never use it for mutual exclusion. */
   isLeader(): boolean;
   leader(): LeaderInfo | undefined;
   leaderChanges(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<LeaderInfo | undefined>;
   members(options?: CallOptions): Promise<Members>;
-  /** Returns what the application can answer at /livez and /readyz. */
+  /** Returns liveness and readiness, for the application's /livez and /readyz endpoints. */
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] };
   ref(): this;
   unref(): this;
-  /** Hands leadership over first. Settles within `closeTimeoutMs`. */
+  /** Transfers leadership, then closes the node. Settles within `closeTimeoutMs`. */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 }
 
 type LimitsOfRaftNode = Pick<LimitOptions, "requestBytesMax" | "pendingCallsMax">;
 
-/** The options of Engine.open, without those that only key-value data have. */
+/** The options of Engine.open, minus those specific to the key-value store. */
 export type RaftNodeOptions = Omit<EngineOptions, "limits" | "store" | "history" | "thread" | "audit"> & {
   readonly limits?: LimitsOfRaftNode | undefined;
 } & (
     | {
         /**
-         * By default the machine runs in the node's own thread ("worker"). The application's
-         * loaders, environment and objects are not there.
+         * By default the state machine runs on the node's own thread ("worker"), without access to
+         * the application's loaders, environment or objects.
          */
         readonly thread?: "worker" | undefined;
         /**
-         * A module whose default export opens the machine (OpenStateMachine). It is a file: URL or
-         * an absolute path.
+         * A module, given as a file: URL or absolute path, whose default export opens the state
+         * machine (OpenStateMachine).
          */
         readonly stateMachine: ModuleRef;
       }

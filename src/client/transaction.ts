@@ -1,6 +1,6 @@
 /**
- * Transactions as callers write them. A transaction is a literal, and its type decides the types
- * of the results.
+ * Public types for transactions. A transaction is an object literal, from which the result types
+ * are inferred.
  *
  *   const { succeeded, results } = await client.txn({
  *     compare: [{ key: "a", version: 0 }],
@@ -28,16 +28,13 @@ import type { Lease } from "./lease.ts";
 export type Match<T> = T | { readonly not: T } | { readonly lessThan: T } | { readonly greaterThan: T };
 
 /**
- * Compares one key, or every key of a range. If several fields are given, all must hold. If the
- * key does not exist, or the range is empty, the version and the revisions are 0 and the lease is
- * "0". There is no value then, and every comparison of the value fails, also one with `not`.
- * Leases are compared as signed 64-bit numbers, and values byte by byte.
+ * Compares one key, or every key in a range. If several fields are given, all must hold. For a
+ * missing key or empty range, the version and revisions are 0, the lease is "0", and every value
+ * comparison fails, even with `not`. Leases are compared as signed 64-bit integers, and values
+ * bytewise.
  */
 export type Comparison = ({ readonly key: Key } | { readonly range: KeyRange }) & {
-  /**
-   * It is true if the key must exist, and false if it must not. For a range, true means that it
-   * has at least one key, and false that it has none.
-   */
+  /** Whether the key must exist. For a range, true requires at least one key and false requires none. */
   readonly exists?: boolean;
   readonly version?: Match<number>;
   readonly createRevision?: Match<Revision>;
@@ -51,8 +48,8 @@ export interface GetOp {
 }
 
 /**
- * Reads a range, as Client.range does. With `revision` it reads the data as of that revision.
- * Otherwise it also sees what the transaction has written so far.
+ * Reads a range, like Client.range. With `revision`, it reads the data as of that revision;
+ * otherwise it also sees the transaction's earlier writes.
  */
 export interface RangeOp {
   readonly range: KeyRange;
@@ -70,16 +67,16 @@ export interface RangeOp {
 export type PutOp = {
   readonly put: Key;
   readonly lease?: LeaseId | Lease | undefined;
-  /** The key goes after this time, unless it is written again. Each put has its own time. */
+  /** The key expires after this TTL unless it is written again. Each put has its own TTL. */
   readonly ttlMs?: number | undefined;
   readonly ignoreLease?: boolean | undefined;
   readonly prevKv?: boolean | undefined;
 } & ({ readonly value: Value } | { readonly ignoreValue: true });
 
-/** Adds to a counter, as Client.increment does. Its result is the new number. */
+/** Adds to a counter, like Client.increment. The result is the new value. */
 export interface IncrementOp {
   readonly increment: Key;
-  /** The default is 1. */
+  /** Defaults to 1. */
   readonly by?: number | undefined;
   readonly lease?: LeaseId | Lease | undefined;
   readonly ttlMs?: number | undefined;
@@ -91,8 +88,8 @@ export interface DeleteOp {
 }
 
 /**
- * An inner transaction. Its comparisons look at the data as they were before the outermost
- * transaction. A transaction with an inner one counts as a write, even if it only reads.
+ * A nested transaction. Its comparisons see the data as it was before the outermost transaction. A
+ * transaction that contains one counts as a write, even if it only reads.
  */
 export interface TxnOp {
   readonly txn: Txn;
@@ -101,9 +98,9 @@ export interface TxnOp {
 export type Op = GetOp | RangeOp | PutOp | IncrementOp | DeleteOp | TxnOp;
 
 /**
- * Does the operations of `success` if every comparison holds or if there are none, and otherwise
- * those of `failure`. They are done in order, at one revision, and each sees what those before it
- * have written. A transaction writes each key at most once.
+ * Executes `success` if all comparisons hold or there are none, and otherwise `failure`. Operations
+ * run in order at one revision, and each sees the writes of earlier ones. A transaction may write
+ * each key at most once.
  */
 export interface Txn<Success extends readonly Op[] = readonly Op[], Failure extends readonly Op[] = readonly Op[]> {
   readonly compare?: readonly Comparison[];
@@ -136,10 +133,7 @@ type BranchOf<T, Branch extends "success" | "failure"> = T extends { readonly [B
 
 export type OpResults<Ops extends readonly Op[]> = { readonly [I in keyof Ops]: OpResult<Ops[I]> };
 
-/**
- * `results` has one entry for each operation that was done, in order. The type of each entry
- * follows from its operation.
- */
+/** `results` has one entry per executed operation, in order, typed according to the operation. */
 export type TxnResult<Success extends readonly Op[] = readonly Op[], Failure extends readonly Op[] = readonly Op[]> =
   | { readonly succeeded: true; readonly revision: Revision; readonly results: OpResults<Success> }
   | { readonly succeeded: false; readonly revision: Revision; readonly results: OpResults<Failure> };

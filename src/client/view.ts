@@ -1,40 +1,41 @@
-/** A live copy of a range in this process. */
+/** A live, in-process copy of a range. */
 import type { CallOptions, Key, KeyRange, KeyValue, Revision } from "./kv.ts";
 import type { WatchBatch } from "./watch.ts";
 
-/** A step of a view: all events of one revision, or a reset that replaces everything. */
+/** An update to a view: all events of one revision, or a reset that replaces everything. */
 export type ViewChange = Exclude<WatchBatch, { readonly kind: "progress" }>;
 
 /**
- * The views of keys and of documents share these calls. A view holds exactly what the store held
- * at `revision`. A loop over it goes in the order of the keys' bytes, and stays at the revision at
- * which it began. A view that is cut off or closed keeps its last state.
+ * The interface shared by key and document views. A view contains exactly what the store contained
+ * at `revision`. Iteration is in key byte order and stays at the revision at which it started. A
+ * disconnected or closed view retains its last state.
  */
 export interface LiveCopy<Element, Change> extends AsyncDisposable, Iterable<Element> {
   readonly revision: Revision;
   readonly size: number;
   /**
-   * The view has every write that was acknowledged more than this many milliseconds ago. It asks a
-   * majority once a second. So the result stays near or below 1,000, and grows while it is cut off.
+   * Returns the staleness bound: the view includes every write acknowledged more than this many
+   * milliseconds ago. It checks with a quorum once per second, so the result stays near or below
+   * 1,000 and grows during a partition.
    */
   stalenessMs(): number;
   /**
-   * Resolves when the view is at this revision or a later one. Pass the revision of your own write
-   * to read that write. Rejects with TIMEOUT, ABORTED or CLOSED.
+   * Resolves once the view has reached this revision. Pass the revision of your own write to get
+   * read-your-writes. Rejects with TIMEOUT, ABORTED or CLOSED.
    */
   at(revision: Revision, options?: CallOptions): Promise<void>;
   /**
-   * Yields each change from this call on, after the view has taken it. A reader that is more than
-   * 10,000 events behind gets a reset in their place. The loop ends when the view is closed or the
-   * signal aborts. It throws if an error has ended the view's watch.
+   * Yields each subsequent change after the view has applied it. A consumer more than 10,000 events
+   * behind gets a reset instead. Iteration ends when the view is closed or the signal aborts, and
+   * throws if the view's watch fails.
    */
   changes(options?: { readonly signal?: AbortSignal | undefined }): AsyncIterable<Change>;
   close(): Promise<void>;
 }
 
-/** Its key-values are frozen, and each read of `value` or `keyBytes` makes a copy. */
+/** Its key-values are frozen, and every access to `value` or `keyBytes` returns a copy. */
 export interface View extends LiveCopy<KeyValue, ViewChange> {
-  /** Returns undefined also for a key outside of the view's range. */
+  /** Also returns undefined for a key outside the view's range. */
   get(key: Key): KeyValue | undefined;
   has(key: Key): boolean;
   range(range: KeyRange): IterableIterator<KeyValue>;

@@ -1,28 +1,19 @@
-/** The options of a watch, and the batches that it yields. */
+/** Watch options and the batches that a watch yields. */
 import type { Bytes, Revision, KeyValue } from "./kv.ts";
 
 export interface WatchOptions {
-  /**
-   * The first revision that is wanted. The default is the revision after the one that `ready()`
-   * tells.
-   */
+  /** The first revision to deliver. Defaults to the revision after the one returned by `ready()`. */
   readonly fromRevision?: Revision | undefined;
-  /**
-   * Begins with a "reset" batch that has all key-values that match. The changes after it follow
-   * without a gap.
-   */
+  /** Starts with a "reset" batch of all matching key-values, followed without a gap by later changes. */
   readonly initial?: boolean | undefined;
   readonly prevKv?: boolean | undefined;
   readonly only?: "puts" | "deletes" | undefined;
   /**
-   * Decides what happens if history no longer has a revision that the watch needs. "throw", the
-   * default, ends the watch with COMPACTED. "reset" yields all key-values that match, and goes on.
+   * What to do if a revision that the watch needs has been compacted. "throw" (the default) ends
+   * the watch with COMPACTED. "reset" yields all matching key-values and continues.
    */
   readonly onGap?: "throw" | "reset" | undefined;
-  /**
-   * Asks for a "progress" batch if nothing has happened for this long. The default is 10,000, and
-   * 0 means never.
-   */
+  /** Requests a "progress" batch after this much idle time. Defaults to 10,000; 0 disables it. */
   readonly progressMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
 }
@@ -31,7 +22,7 @@ export type WatchEvent =
   | {
       readonly kind: "put";
       readonly kv: KeyValue;
-      /** Says that the key did not exist before. */
+      /** Whether the key did not exist before. */
       readonly created: boolean;
       readonly prevKv: KeyValue | undefined;
     }
@@ -44,8 +35,8 @@ export type WatchEvent =
     };
 
 /**
- * All events of one revision come in one batch, in the order of the operations, up to 8,192 events
- * and 2 MiB. A larger revision comes in several batches, one right after another.
+ * All events of a revision arrive in one batch, in operation order, up to 8,192 events and 2 MiB. A
+ * larger revision is split into consecutive batches.
  */
 export type WatchBatch =
   | {
@@ -53,19 +44,19 @@ export type WatchBatch =
       readonly revision: Revision;
       readonly events: readonly WatchEvent[];
       /**
-       * Says that the next batch continues this revision. Do not resume after a batch with `more`:
-       * resume with `fromRevision: revision`, and you get the revision again from its first event.
-       * If history was compacted meanwhile, a reset, or the end of the watch, may come instead of
-       * the rest.
+       * Set if the next batch continues this revision. Do not resume from after such a batch; use
+       * `fromRevision: revision` to replay the revision from its first event. If history is
+       * compacted in the meantime, a reset or the end of the watch may arrive instead of the
+       * remainder.
        */
       readonly more?: true;
     }
   /**
-   * Nothing that matches has happened up to this revision, apart from the batches before. You can
-   * resume after it. It also shows that the watch is alive.
+   * All matching events up to this revision have been delivered, so it is safe to resume after it.
+   * Also shows that the watch is alive.
    */
   | { readonly kind: "progress"; readonly revision: Revision }
-  /** Forget what you knew. These are all key-values that match at this revision. */
+  /** Discard any previous state: these are all matching key-values at this revision. */
   | {
       readonly kind: "reset";
       readonly revision: Revision;
@@ -74,14 +65,14 @@ export type WatchBatch =
     };
 
 /**
- * A watch that was begun. It begins with the call. A slow reader is served from history. So the
- * watch ends only by close(), by its signal, with the client (CLOSED), or with COMPACTED. You can
- * iterate it once. Leaving the loop closes it.
+ * A watch, which starts as soon as it is created. A slow consumer is served from history, so the
+ * watch ends only on close(), when its signal aborts, when the client closes (CLOSED), or with
+ * COMPACTED. It can be iterated once, and breaking out of the loop closes it.
  */
 export interface Watch extends AsyncIterable<WatchBatch>, AsyncDisposable {
-  /** Resolves when the watch is registered. You will get every event after `revision`. */
+  /** Resolves once the watch is registered. Every event after `revision` will be delivered. */
   ready(): Promise<{ readonly revision: Revision }>;
-  /** Asks for a "progress" batch at once. */
+  /** Requests a "progress" batch immediately. */
   requestProgress(): Promise<void>;
   close(): Promise<void>;
 }

@@ -1,6 +1,6 @@
 /**
- * Tells that an invariant of the core is broken. The node that meets this error stops and reports
- * INTERNAL. The process keeps running.
+ * Thrown when a core invariant is violated. The node stops and reports INTERNAL, but the process
+ * keeps running.
  */
 export class InvariantError extends Error {
   constructor(invariant: string) {
@@ -9,7 +9,7 @@ export class InvariantError extends Error {
   }
 }
 
-/** Throws InvariantError if the invariant does not hold. The checks stay on in production. */
+/** Throws InvariantError unless the invariant holds. Assertions stay enabled in production. */
 export function assert(holds: boolean, invariant: string): asserts holds {
   if (!holds) throw new InvariantError(invariant);
 }

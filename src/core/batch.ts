@@ -1,9 +1,9 @@
 /**
- * The payload of a "command" entry: a header that says which member sent the batch, then the
- * commands of the state machine, and then who has called for them (kv/accounts/caller.ts).
+ * The payload of a "command" entry: a header identifying the originating member, then the state
+ * machine commands, then their callers (kv/accounts/caller.ts).
  *
- * The member that sent the batch answers its callers when it applies the entry itself. The header
- * is therefore all that is needed to find the callers, and no reply crosses the network.
+ * The originating member responds to its callers when it applies the entry. The header is therefore
+ * enough to find them, and no response crosses the network.
  *
  * A batch is not atomic: each command has its own result.
  */
@@ -11,37 +11,37 @@ import { hexOfWords } from "./bytes.ts";
 import { ENTRY_HEADER_BYTES } from "./raft/entry.ts";
 import type { MemberId } from "./raft/configuration.ts";
 
-/** The header of a batch. It says which member sent the batch and how many commands it has. */
+/** Identifies a batch's originating member and gives its command count. */
 export interface BatchHeader {
   readonly origin: MemberId;
   /**
-   * Tells which start of the origin sent the batch. A member that was restarted does not answer
-   * callers from before its restart.
+   * Identifies which boot of the origin sent the batch, so that a restarted member does not respond
+   * to calls from before the restart.
    */
   readonly bootId: number;
-  /** The number of this batch among those of the origin. */
+  /** The batch's sequence number at its origin. */
   readonly sequence: number;
   readonly commands: number;
   /**
-   * The session numbers of the commands, or undefined if the batch has no session. The command at
-   * position i, counted from 0, has the number `session.sequence + i`.
+   * The commands' session sequence numbers, or undefined if the batch has no session. The command
+   * at zero-based position i has number `session.sequence + i`.
    */
   readonly session: BatchSession | undefined;
 }
 
 /**
- * The numbers that a client's session gives to the commands of a batch
+ * The sequence numbers that a client session assigns to a batch's commands, for deduplication
  * (kv/state/session-table.ts).
  */
 export interface BatchSession {
-  /** The session's id: `high` holds the upper 32 bits, `low` the lower 32. */
+  /** The session ID: `high` holds the upper 32 bits and `low` the lower 32. */
   readonly high: number;
   readonly low: number;
-  /** The number of the first command. */
+  /** The first command's sequence number. */
   readonly sequence: number;
   /**
-   * The client has seen the answers to all commands up to and including this number, so the
-   * cluster may forget them.
+   * The client has received the results of all commands up to and including this number, so the
+   * cluster may discard them.
    */
   readonly acked: number;
 }
@@ -51,14 +51,14 @@ export const BATCH_HEADER_BYTES = 56;
 const CALLER_BYTES_AT = 20;
 const SESSION_AT = 32;
 /**
- * The bytes that the builder of a batch leaves free in front of the first command. The two headers
- * are written there later, so that the commands are not copied on their way into the log.
+ * Space reserved before a batch's first command. The two headers are written there later, so that
+ * the commands need not be copied on their way into the log.
  */
 export const BATCH_PREFIX_BYTES: number = ENTRY_HEADER_BYTES + BATCH_HEADER_BYTES;
 
 /**
- * Writes the header of a record whose commands already begin at BATCH_PREFIX_BYTES. The session in
- * the header stays as it is, and so does the length of the callers.
+ * Writes the header of a record whose commands already start at BATCH_PREFIX_BYTES. Leaves the
+ * session and the callers' length unchanged.
  */
 export function writeBatchHeader(record: Uint8Array, header: Omit<BatchHeader, "session">): void {
   const view = new DataView(record.buffer, record.byteOffset + ENTRY_HEADER_BYTES, BATCH_HEADER_BYTES);
@@ -72,19 +72,22 @@ export function writeBatchHeader(record: Uint8Array, header: Omit<BatchHeader, "
   view.setFloat64(24, header.sequence, true);
 }
 
-/** Notes that the last `bytes` of the record are its callers. Members of version 0.1 ignore both. */
+/**
+ * Records that the last `bytes` of the record hold its callers. Version 0.1 members ignore both the
+ * field and those bytes.
+ */
 export function writeCallerBytes(record: Uint8Array, bytes: number): void {
   new DataView(record.buffer, record.byteOffset).setUint32(ENTRY_HEADER_BYTES + CALLER_BYTES_AT, bytes, true);
 }
 
-/** Returns the callers at the end of a batch, or undefined if it has only the application's commands. */
+/** Returns the callers at the end of a batch, or undefined if all commands are the application's. */
 export function callersOf(payload: Uint8Array): Uint8Array | undefined {
   const at = CALLER_BYTES_AT;
   const bytes = (payload[at]! | (payload[at + 1]! << 8) | (payload[at + 2]! << 16) | (payload[at + 3]! << 24)) >>> 0;
   return bytes === 0 ? undefined : payload.subarray(Math.max(BATCH_HEADER_BYTES, payload.length - bytes));
 }
 
-/** Writes the session numbers into the record's header. With `undefined` it removes them. */
+/** Writes the session numbers to the record's header, or clears them if `session` is undefined. */
 export function writeBatchSession(record: Uint8Array, session: BatchSession | undefined): void {
   const view = new DataView(record.buffer, record.byteOffset + ENTRY_HEADER_BYTES + SESSION_AT, BATCH_HEADER_BYTES - SESSION_AT);
   view.setUint32(0, session?.high ?? 0, true);
@@ -93,7 +96,7 @@ export function writeBatchSession(record: Uint8Array, session: BatchSession | un
   view.setFloat64(16, session?.acked ?? 0, true);
 }
 
-/** Reads the session numbers that writeBatchSession() has written. */
+/** Reads the session numbers written by writeBatchSession(). */
 export function readBatchSession(record: Uint8Array): BatchSession | undefined {
   return readSession(new DataView(record.buffer, record.byteOffset + ENTRY_HEADER_BYTES, BATCH_HEADER_BYTES));
 }
@@ -113,7 +116,10 @@ export function readBatchHeader(payload: Uint8Array): BatchHeader | undefined {
   };
 }
 
-/** Batches of one member mostly follow each other, and making its id takes longer than a put. */
+/**
+ * Cache the last origin: consecutive batches usually share it, and formatting its ID costs more
+ * than a put.
+ */
 const lastOrigin = { high: 0, low: 0, id: hexOfWords(0, 0) };
 
 function originOf(high: number, low: number): MemberId {

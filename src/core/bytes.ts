@@ -1,9 +1,8 @@
 /**
- * Functions on bytes: comparing keys, making intervals of keys, and ByteWriter, a buffer that
- * grows.
+ * Byte utilities: key comparison, key intervals, and ByteWriter, a growable buffer.
  *
- * Keys are compared byte by byte as unsigned numbers, and a prefix sorts before the longer key.
- * Numbers are written in little-endian order.
+ * Keys are ordered lexicographically by unsigned byte, so a prefix sorts before any longer key.
+ * Numbers are written little-endian.
  */
 
 /**
@@ -19,7 +18,7 @@ export function compareBytes(left: Uint8Array, right: Uint8Array): number {
   return left.length - right.length;
 }
 
-/** Counts the bytes that both begin with in common. Comparing the two has to look that far. */
+/** Returns the length of the common prefix, which is how far a comparison has to scan. */
 export function sharedBytes(left: Uint8Array, right: Uint8Array): number {
   const length = Math.min(left.length, right.length);
   let at = 0;
@@ -27,7 +26,6 @@ export function sharedBytes(left: Uint8Array, right: Uint8Array): number {
   return at;
 }
 
-/** Tells whether both have the same length and the same bytes. */
 export function equalBytes(left: Uint8Array, right: Uint8Array): boolean {
   if (left.length !== right.length) return false;
   for (let i = 0; i < left.length; i++) {
@@ -36,14 +34,14 @@ export function equalBytes(left: Uint8Array, right: Uint8Array): boolean {
   return true;
 }
 
-/** Tells whether the key lies in the interval. */
+/** Returns whether the key is in the interval. */
 export function contains(interval: KeyInterval, key: Uint8Array): boolean {
   return compareBytes(key, interval.start) >= 0 && (interval.end === undefined || compareBytes(key, interval.end) < 0);
 }
 
 /**
- * Returns the key that sorts directly after this one. It is the exclusive end of an interval that
- * holds only `key`, and the start of the page that follows `key`.
+ * Returns the key's immediate successor: the exclusive end of the interval containing only `key`,
+ * and the start of the page after `key`.
  */
 export function keyAfter(key: Uint8Array): Uint8Array {
   const after = new Uint8Array(key.length + 1);
@@ -52,15 +50,15 @@ export function keyAfter(key: Uint8Array): Uint8Array {
 }
 
 /**
- * Returns the interval that holds only this key. Its bounds share one buffer, which is also copied
- * only once when it is sent to another thread.
+ * Returns the interval containing only this key. Its bounds share one buffer, so it is copied only
+ * once when posted to another thread.
  */
 export function intervalOf(key: Uint8Array): KeyInterval {
   const end = keyAfter(key);
   return { start: end.subarray(0, key.length), end };
 }
 
-/** Returns the number of bytes of both bounds. */
+/** Returns the combined size of both bounds. */
 export function boundBytes({ start, end }: KeyInterval): number {
   return start.length + (end?.length ?? 0);
 }
@@ -78,10 +76,7 @@ export function prefixEnd(prefix: Uint8Array): Uint8Array | undefined {
   return end;
 }
 
-/**
- * Makes a string with one character for each byte, for use as a key of a Map. The string is not
- * text.
- */
+/** Converts bytes to a byte string (one character per byte), for use as a Map key. The result is not text. */
 export function mapKey(bytes: Uint8Array): string {
   const length = bytes.length;
   if (length <= 1024) return String.fromCharCode.apply(null, bytes as unknown as number[]);
@@ -92,7 +87,7 @@ export function mapKey(bytes: Uint8Array): string {
   return text;
 }
 
-/** Returns the bytes of a string that has one character for each byte, as mapKey() makes it. */
+/** The inverse of mapKey(). */
 export function bytesOfMapKey(text: string): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(text.length);
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
@@ -100,8 +95,8 @@ export function bytesOfMapKey(text: string): Uint8Array<ArrayBuffer> {
 }
 
 /**
- * Copies with a loop if there are at most 32 bytes, as in most keys. TypedArray.set has a fixed
- * cost that is higher than that of a short loop.
+ * Uses a loop for up to 32 bytes, which covers most keys, because the fixed overhead of
+ * TypedArray.set exceeds the cost of a short loop.
  */
 export function copyBytes(from: Uint8Array, to: Uint8Array, at: number): void {
   const length = from.length;
@@ -115,8 +110,8 @@ export function copyBytes(from: Uint8Array, to: Uint8Array, at: number): void {
 const EMPTY: Uint8Array<ArrayBuffer> = new Uint8Array(0);
 
 /**
- * A buffer that doubles when it is full. `length` says how many bytes were written. The buffer has
- * no bound of its own: its user limits what is written.
+ * A growable buffer that doubles when full. `length` is the number of bytes written. It is
+ * unbounded, so the caller must limit what it writes.
  */
 export class ByteWriter {
   length = 0;
@@ -124,15 +119,12 @@ export class ByteWriter {
   #buffer: Uint8Array<ArrayBuffer> = EMPTY;
   #view: DataView = new DataView(EMPTY.buffer);
 
-  /** Allocates nothing. The first write does. */
+  /** Allocation is deferred until the first write. */
   constructor(capacityBytes = 256) {
     this.#capacityBytes = capacityBytes;
   }
 
-  /**
-   * Makes room for this many further bytes, so that the writes that follow do not have to grow the
-   * buffer.
-   */
+  /** Reserves capacity for `bytes` more bytes, so that the following writes need not grow the buffer. */
   reserve(bytes: number): void {
     const needed = this.length + bytes;
     if (needed <= this.#buffer.length) return;
@@ -165,7 +157,7 @@ export class ByteWriter {
     this.length += bytes.length;
   }
 
-  /** A view of the whole buffer. It is valid until the buffer grows. */
+  /** A view of the whole buffer, valid until the buffer grows. */
   get view(): DataView {
     return this.#view;
   }
@@ -188,8 +180,8 @@ export class ByteWriter {
   }
 
   /**
-   * Hands the buffer over to the caller, as a view of the bytes that were written. The next write
-   * allocates a new buffer of about the same size.
+   * Transfers the buffer to the caller as a view of the written bytes. The next write allocates a
+   * new buffer of about the same size.
    */
   take(): Uint8Array<ArrayBuffer> {
     // An empty result is a new array, not the shared EMPTY, because the caller may transfer its
@@ -203,15 +195,15 @@ export class ByteWriter {
 }
 
 /**
- * An interval of keys. `end` is exclusive; undefined means that the interval reaches past the last
- * key. An empty `start` means the first key.
+ * A half-open key interval. An undefined `end` means no upper bound, and an empty `start` means no
+ * lower bound.
  */
 export interface KeyInterval {
   readonly start: Uint8Array;
   readonly end: Uint8Array | undefined;
 }
 
-/** Returns 64 bits, which are given as two words, as 16 lower-case hex digits. */
+/** Formats a 64-bit value, given as two words, as 16 lowercase hex digits. */
 export function hexOfWords(high: number, low: number): string {
   return high.toString(16).padStart(8, "0") + low.toString(16).padStart(8, "0");
 }

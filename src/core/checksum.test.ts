@@ -13,11 +13,11 @@ function bitwise(bytes: Uint8Array): number {
   return ~crc >>> 0;
 }
 
-test("crc32 gives the check value that the standard names", () => {
+test("crc32 produces the standard check value", () => {
   assert.equal(crc32(new TextEncoder().encode("123456789")), 0xcbf43926);
 });
 
-test("crc32 equals the bit-by-bit definition, whether the bytes come in one piece or in two", () => {
+test("crc32 matches the bitwise definition, in one chunk or two", () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), fc.nat(100), (bytes, at) => {
       assert.equal(crc32(bytes), bitwise(bytes));
@@ -26,7 +26,7 @@ test("crc32 equals the bit-by-bit definition, whether the bytes come in one piec
   );
 });
 
-test("the checksum of a part of a view is the one that zlib gives for those bytes", () => {
+test("the checksum of a slice of a view matches zlib's", () => {
   fc.assert(
     fc.property(fc.uint8Array({ minLength: 3, maxLength: 600, size: "max" }), fc.nat(), fc.nat(), (all, one, other) => {
       const bytes = all.subarray(3);

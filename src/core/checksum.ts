@@ -1,6 +1,6 @@
 /**
- * CRC-32 (IEEE 802.3), computed from tables, eight bytes at a time. It finds damage by accident.
- * It does not protect against someone who changes the bytes on purpose.
+ * CRC-32 (IEEE 802.3), table-driven, eight bytes at a time. It detects accidental corruption but
+ * not deliberate tampering.
  */
 
 const TABLES = makeTables();
@@ -19,15 +19,12 @@ function makeTables(): Int32Array {
   return tables;
 }
 
-/**
- * Computes the checksum of the bytes. To continue over a further piece, pass the checksum of the
- * pieces before it as `crc`.
- */
+/** Computes the checksum of `bytes`. To checksum incrementally, pass the previous result as `crc`. */
 export function crc32(bytes: Uint8Array, crc = 0): number {
   return crc32Between(new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.byteLength, crc);
 }
 
-/** Does the same for the bytes of a view from `from` up to `to`. It makes no object. */
+/** Like crc32(), for the bytes of a view from `from` up to `to`. Does not allocate. */
 export function crc32Between(view: DataView, from: number, to: number, crc = 0): number {
   const tables = TABLES;
   let value = ~crc;

@@ -1,58 +1,58 @@
 /**
- * The feature levels. During an upgrade, members of two versions work together, and all of them
- * must apply the log alike. So the cluster has a feature level, which is a part of its
- * configuration in the log. It rises only when all members know the next one. Until then nobody
- * writes or sends anything newer, and each member can go back to its earlier version.
+ * Feature levels. During a rolling upgrade, members of two versions run side by side and must all
+ * apply the log identically. The cluster therefore has a feature level, stored in its configuration
+ * in the log, which is raised only once every member supports the next one. Until then no member
+ * writes or sends anything newer, and any member can be downgraded.
  *
  * A new feature needs two changes:
  *
- *   1. A line at the end of FEATURE_LEVELS, with what the level adds.
- *   2. Where the feature begins to matter, a question for the level: `if (featureLevel >= 2)`.
+ *   1. An item at the end of FEATURE_LEVELS that describes what the level adds.
+ *   2. A level check wherever the feature takes effect: `if (featureLevel >= 2)`.
  *
- * What is applied asks for the level of its entry (Entry.featureLevel), and what is written or sent
- * asks for that of the configuration. Neither may ask for what the program knows. New operations
- * of commands need no question, because `operationMax` covers them.
+ * Code that applies an entry checks the entry's level (Entry.featureLevel), and code that writes or
+ * sends checks the configuration's. Neither may check the level that this build supports. New
+ * command operations need no check, because `operationMax` covers them.
  */
 export interface FeatureLevel {
-  /** The first version of this package that knows the level. */
+  /** The first version of this package that supports the level. */
   readonly since: string;
-  /** The highest operation of a command. Higher ones are refused (kv/commands/command.ts). */
+  /** The highest command operation code. Higher ones are rejected (kv/commands/command.ts). */
   readonly operationMax: number;
 }
 
-/** The first stands for level 1. Levels that were released never change. */
+/** The first item is level 1. Released levels never change. */
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
-  // Level 1 has the data, in a cluster of the members that have founded it.
+  // Level 1: the key-value data, in a cluster that consists of its initial members.
   { since: "0.1.0", operationMax: 14 },
-  // Level 2 adds increments, several times to live in one transaction, users, and MEMBERS_LEVEL.
+  // Level 2 adds increments, multiple TTLs per transaction, users, and MEMBERS_LEVEL.
   { since: "0.2.0", operationMax: 16 },
 ];
 
 /**
- * From this level on, nodes join, and members tell each other their priorities and the hashes of
- * their data. Heartbeats tell all that is committed, and urgent writes are forwarded apart.
+ * Enables joining nodes and the exchange of priorities and data hashes between members. Heartbeats
+ * carry the full commit index, and urgent writes are forwarded separately.
  */
 export const MEMBERS_LEVEL = 2;
 
-/** From this level on there are increments, and several times to live in one transaction. */
+/** Enables increments and multiple TTLs per transaction. */
 export const COUNTERS_LEVEL = 2;
 
-/** From this level on, the sessions of remote clients leave room for those of members. */
+/** Enables reserving session capacity for members, which remote clients cannot use. */
 export const CLIENTS_LEVEL = 2;
 
-/** From this level on there are users and roles, and the callers that a batch names are judged. */
+/** Enables users and roles, and authorization of the callers in a batch. */
 export const ACCOUNTS_LEVEL = 2;
 
-/** From this level on, each sector of the log has a stamp (storage/log/log-format.ts). */
+/** Enables a stamp in each sector of the log (storage/log/log-format.ts). */
 export const STAMPS_LEVEL = 2;
 
 /** From this level on, the results of writes omit long values (kv/results/omitted-values.ts). */
 export const OMITTED_VALUES_LEVEL = 2;
 
-/** The highest level that this program knows. */
+/** The highest level that this build supports. */
 export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;
 
-/** Describes a level that this program knows. */
+/** Returns the definition of a level that this build supports. */
 export function featureLevelOf(level: number): FeatureLevel {
   return FEATURE_LEVELS[level - 1]!;
 }

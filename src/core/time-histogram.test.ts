@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CALL_TIME_BUCKETS_MS, CallTimer } from "./time-histogram.ts";
 
-test("each call is counted in the bucket of its time; calls reported together count with their mean time", () => {
+test("each call is counted in its latency bucket, and calls reported together use their mean", () => {
   const timer = new CallTimer();
   timer.tell(1, 0.5);
   timer.tell(1, 0.5);

@@ -1,6 +1,6 @@
 /**
- * A histogram of how long calls of one kind took. The calls may be reported one by one or several
- * at once. Those reported at once all count with their mean time.
+ * A latency histogram for one kind of call. Calls may be reported individually or in batches, in
+ * which case each counts with the batch's mean latency.
  */
 
 /** The counts of a histogram. */
@@ -8,8 +8,8 @@ export interface CallTimes {
   readonly count: number;
   readonly sumMs: number;
   /**
-   * The number of calls in each bucket of CALL_TIME_BUCKETS_MS. One further element, the last,
-   * counts the calls that took longer than the highest bound.
+   * The number of calls in each bucket of CALL_TIME_BUCKETS_MS, followed by an overflow bucket for
+   * calls that exceeded the highest bound.
    */
   readonly buckets: readonly number[];
 }
@@ -17,22 +17,22 @@ export interface CallTimes {
 /** The upper bounds of the buckets in milliseconds: 1, 2, 4, and so on up to 8,192. */
 export const CALL_TIME_BUCKETS_MS: readonly number[] = Array.from({ length: 14 }, (_, power) => 2 ** power);
 
-/** Returns the position of the bucket for a call that took this many milliseconds. */
+/** Returns the bucket index for a latency in milliseconds. */
 export function callTimeBucket(ms: number): number {
   let bucket = 0;
   while (bucket < CALL_TIME_BUCKETS_MS.length && ms > CALL_TIME_BUCKETS_MS[bucket]!) bucket++;
   return bucket;
 }
 
-/** A histogram that calls can be added to. */
+/** A mutable histogram. */
 export class CallTimer implements CallTimes {
   count = 0;
   sumMs = 0;
   readonly buckets: number[] = [...CALL_TIME_BUCKETS_MS.map(() => 0), 0];
 
   /**
-   * Reports totals: `count` calls were made since the beginning, and together they took `sumMs`.
-   * The calls since the last report are added to the histogram.
+   * Reports cumulative totals: `count` calls so far, which took `sumMs` altogether. The calls since
+   * the last report are added to the histogram.
    */
   tell(count: number, sumMs: number): void {
     const more = count - this.count;
@@ -42,7 +42,7 @@ export class CallTimer implements CallTimes {
     this.sumMs = sumMs;
   }
 
-  /** Adds one call. */
+  /** Records one call. */
   add(ms: number): void {
     this.tell(this.count + 1, this.sumMs + ms);
   }

@@ -1,4 +1,4 @@
-/** A member comes back on another machine, with its disk and its name, as a pod does. */
+/** Tests a member that comes back on another machine with the same disk and name, as a pod does. */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -12,7 +12,10 @@ import { leaderOf, NodeProcess } from "./process-cluster.ts";
 
 const skip = (await whyNoNamespaces()) ?? false;
 const NAMES = ["n1", "n2", "n3"];
-/** The promise is a second or so. The rest is for a busy machine. A dial gives up only after 5 s. */
+/**
+ * The guarantee is about a second, and the rest is slack for a busy machine. A dial times out only
+ * after 5 s.
+ */
 const FOUND_MS_MAX = 4_000;
 
 async function startOn(
@@ -33,7 +36,7 @@ async function startOn(
 }
 
 test(
-  "a member that returns with another IP behind the same name is found in about a second",
+  "a member that returns with a new IP under the same name is found in about a second",
   { skip, timeout: 120_000 },
   async (t) => {
     const directory = mkdtempSync(path.join(tmpdir(), "d-engine-test-"));
@@ -60,7 +63,7 @@ test(
     const leader = await leaderOf([...nodes.values()]);
     const name = NAMES.find((each) => each !== leader.name)!;
 
-    /** The old machine falls silent, and closes no connection. */
+    /** The old machine goes silent without closing its connections. */
     const move = async (): Promise<RoutedMachine> => {
       const { ip } = machines.get(name)!;
       await router.namespace.run([`ip rule add to ${ip}/24 blackhole`, `ip rule add from ${ip}/24 blackhole`]);
@@ -69,7 +72,7 @@ test(
       machines.set(name, machine);
       return machine;
     };
-    /** A member hears of the leader only over a connection that the leader has dialled. */
+    /** A member learns of the leader only over a connection that the leader dialed. */
     const isFoundAt = async (ip: string): Promise<void> => {
       await start(name, ip);
       const began = performance.now();

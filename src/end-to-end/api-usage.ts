@@ -1,7 +1,7 @@
 /**
- * This file uses the public API as applications do: it contains every call, and beside them the
- * calls that must not compile. The compiler checks the file in every build, and nothing runs it.
- * docs/api.md has the examples that run.
+ * Type tests for the public API: every call as an application would write it, alongside calls that
+ * must not compile. The file is type-checked in every build but never run. Runnable examples are in
+ * docs/api.md.
  */
 import { createServer } from "node:http";
 import {
@@ -35,7 +35,7 @@ import {
 import { connect } from "d-engine/client";
 import { createMemoryStorage, logStoreSuite, openDiskStorage, type LogStore, type Storage } from "d-engine/storage";
 
-// Opening.
+// Opening an engine.
 
 export async function opening(): Promise<void> {
   const engine: Engine = await Engine.open({ dataDir: "./data" });

@@ -1,6 +1,6 @@
 /**
- * A backup is taken from an engine on a real disk while clients write. The restored data must
- * equal what a model holds at the revision of the backup.
+ * Backs up an on-disk engine under write load. The restored data must match a model at the backup's
+ * revision.
  */
 import assert from "node:assert/strict";
 import { createReadStream, createWriteStream, mkdtempSync, rmSync } from "node:fs";
@@ -14,11 +14,11 @@ import { inspectBackup } from "../client/opening/restore.ts";
 const WRITERS = 16;
 const KEYS = 3_000;
 
-/** A write that was acknowledged. */
+/** An acknowledged write. */
 interface Written {
   readonly revision: number;
   readonly key: string;
-  /** The value is undefined if the write deleted the key. */
+  /** Undefined if the write deleted the key. */
   readonly value: string | undefined;
 }
 

@@ -1,6 +1,6 @@
 /**
- * These tests bundle the package with webpack and with Vite. package.integration.test.ts tests
- * esbuild, and next.interop.test.ts tests Next.js.
+ * Bundles the package with webpack and Vite. package.integration.test.ts covers esbuild, and
+ * next.interop.test.ts covers Next.js.
  */
 import assert from "node:assert/strict";
 import { cpSync, readdirSync } from "node:fs";
@@ -9,7 +9,7 @@ import { test } from "node:test";
 import { install, makeDirectory, run, runNode, write } from "./test/toolchain.ts";
 import { APPLICATION, SERVED, WEBPACK } from "./test/bundled-application.ts";
 
-/** The documents recommend this to users whose bundler leaves out the files of the threads. */
+/** The documented workaround for bundlers that omit the worker files. */
 function copyThreads(directory: string, to: string): void {
   const dist = path.join(directory, "node_modules/d-engine/dist");
   for (const name of readdirSync(dist)) if (name.endsWith("worker.mjs")) cpSync(path.join(dist, name), path.join(to, name));
@@ -20,7 +20,7 @@ test("applications built by webpack and by Vite start the engine's threads", { t
   if (directory === undefined) return t.skip("webpack and Vite cannot be installed from npm here");
   write(directory, {
     "application.js": APPLICATION,
-    // The configuration has only what every application for Node.js needs.
+    // A minimal configuration for a Node.js application.
     "webpack.mjs": `
       import webpack from "webpack";
       const common = { mode: "production", target: "node", entry: "./application.js" };
@@ -47,7 +47,7 @@ test("applications built by webpack and by Vite start the engine's threads", { t
   runNode(directory, "webpack.mjs");
   assert.deepEqual(readdirSync(path.join(directory, "without")), ["application.cjs"]);
   assert.equal(runNode(directory, "without/application.cjs"), SERVED);
-  // The bundles lie in a directory of their own, so that they find nothing in node_modules.
+  // Put the bundles in a separate directory so that they cannot resolve anything from node_modules.
   const elsewhere = makeDirectory();
   for (const name of ["commonjs", "modules"]) cpSync(path.join(directory, name), path.join(elsewhere, name), { recursive: true });
   assert.equal(runNode(elsewhere, "commonjs/application.cjs"), SERVED);

@@ -1,6 +1,6 @@
 /**
- * An application blocks its own main thread, or the thread pool of its process. These tests show
- * that its node still works, and keeps its promises.
+ * Tests that a node keeps working and upholds its guarantees while the application blocks its main
+ * thread or the thread pool.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -12,9 +12,7 @@ const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout
 const load = (node: TestNode, ms: number, prefix: string, clients = 4): Promise<LoadResult> =>
   node.ask<LoadResult>({ kind: "load", load: { clients, ms, valueBytes: 256, prefix } });
 
-/**
- * Keeps all threads of the process on one core. Returns false if the system has no such command.
- */
+/** Pins all of the process's threads to one core. Returns false if the command is unavailable. */
 const pinToOneCore = ({ pid }: TestNode): boolean =>
   spawnSync("taskset", ["-a", "-p", "-c", "0", String(pid)], { stdio: "ignore" }).status === 0;
 
@@ -22,7 +20,7 @@ const told = (name: string, { writes, failed, p50Ms, p99Ms, maxMs, errors }: Loa
   `${name}: ${writes} writes, p50 ${p50Ms.toFixed(1)} ms, p99 ${p99Ms.toFixed(1)} ms, longest ${maxMs.toFixed(0)} ms, ${failed} failed ${errors.join("; ")}`;
 
 test(
-  "no election happens and no call fails while the leader's application blocks its main thread for ten seconds, then hashes passwords for thirty",
+  "no election or failed call while the leader's application blocks its main thread for 10 s, then hashes passwords for 30 s",
   { timeout: 120_000 },
   async (t) => {
     await withCluster({ nodes: 3 }, async (cluster) => {
@@ -52,7 +50,7 @@ test(
   },
 );
 
-test("a node works while the only thread of the pool is blocked for good", { timeout: 60_000 }, async (t) => {
+test("a node works while the pool's only thread is permanently blocked", { timeout: 60_000 }, async (t) => {
   await withCluster({ nodes: 3, env: { UV_THREADPOOL_SIZE: "1" } }, async (cluster) => {
     for (const node of cluster.nodes) await node.ask({ kind: "blockPool", threads: 4 });
     const leader = await cluster.leader();
@@ -60,7 +58,7 @@ test("a node works while the only thread of the pool is blocked for good", { tim
     t.diagnostic(told("pool blocked everywhere", result));
     assert.equal(result.failed, 0);
     assert.ok(result.writes > 50);
-    // A node that starts while its pool is blocked also finds its files and its peers.
+    // A node that starts with its pool blocked can also open its files and reach its peers.
     const [follower] = await cluster.followers();
     await follower?.kill();
     await follower?.start();
@@ -73,11 +71,11 @@ test("a node works while the only thread of the pool is blocked for good", { tim
 });
 
 test(
-  "memory stays bounded and no event is lost while the main thread is blocked for ten seconds under 100,000 events a second",
+  "memory stays bounded and no event is lost while the main thread is blocked for 10 s at 100,000 events per second",
   { timeout: 120_000 },
   async (t) => {
-    // 25 watches each see 4,500 writes a second. What they have not read at the end is still in
-    // the history, which keeps the last 100,000 revisions.
+    // Each of 25 watches sees 4,500 writes per second. Whatever is unread at the end is still in
+    // the history, which retains the last 100,000 revisions.
     const watches = 25;
     const perSecond = 4_500;
     await withCluster({ nodes: 3 }, async (cluster) => {
@@ -87,7 +85,7 @@ test(
       await watcher.ask({ kind: "watch", prefix: "flood/", watches });
       const flood = (ms: number): Promise<LoadResult> =>
         leader.ask<LoadResult>({ kind: "load", load: { clients: 200, ms, valueBytes: 16, prefix: "flood/", perSecond } });
-      // At first the main thread reads. This shows how far the memory of a node grows anyway.
+      // Establish a baseline for memory growth while the main thread is still reading.
       const warm = await flood(3_000);
       await watcher.ask<WatchedSoFar>({ kind: "watched" });
       const rssBefore = await watcher.ask<number>({ kind: "memory" });

@@ -1,6 +1,6 @@
 /**
- * Three real processes with real disks and sockets are killed and stopped under load. Every
- * acknowledged write must still be there, and all answers must fit into one order.
+ * Kills and stops three real processes, with real disks and sockets, under load. No acknowledged
+ * write may be lost, and the history must be linearizable.
  */
 import { test } from "node:test";
 import { withCluster } from "./orders.ts";
@@ -10,7 +10,7 @@ import { judge, untilService } from "./test/failover-times.ts";
 const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
 
 test(
-  "another node leads while the leader is stopped, and the old leader returns no old data when it continues",
+  "another node takes over while the leader is stopped, and the old leader serves no stale data when it resumes",
   { timeout: 120_000 },
   async (t) => {
     await withCluster({ nodes: 3 }, async (cluster) => {
@@ -24,8 +24,8 @@ test(
         const stoppedAt = performance.now();
         leader.signal("SIGSTOP");
         t.diagnostic(`service after SIGSTOP of the leader: ${(await untilService(clients, others, stoppedAt)).toFixed(0)} ms`);
-        // These reads wait in front of the stopped process, and were sent after the others had
-        // written. A node that answers them from a lease that has run out returns old data.
+        // These reads queue up at the stopped process after the others have written. A node that
+        // served them from an expired lease would return stale data.
         for (let i = 0; i < 20; i += 1) {
           probes.push(
             clients.call(`probe ${i}`, leader, { kind: "get", keys: [`key/${i % 8}`] }, i % 2 === 0 ? "lease" : "linearizable"),
@@ -43,28 +43,32 @@ test(
   },
 );
 
-test("no acknowledged write is lost when all three nodes are killed at once under load", { timeout: 180_000 }, async (t) => {
-  await withCluster({ nodes: 3 }, async (cluster) => {
-    const clients = new RecordedClients();
-    clients.start(cluster.nodes, 2);
-    const times: number[] = [];
-    for (let trial = 0; trial < 5; trial += 1) {
-      await sleep(500);
-      await Promise.all(cluster.nodes.map((node) => node.kill()));
-      let up = 0;
-      let majorityAt = 0;
-      await Promise.all(
-        cluster.nodes.map(async (node) => {
-          await node.start();
-          up += 1;
-          if (up === 2) majorityAt = performance.now();
-        }),
-      );
-      times.push(await untilService(clients, cluster.nodes, majorityAt));
-    }
-    await clients.stop();
-    const { operations, unknown } = await clients.check(cluster.nodes);
-    t.diagnostic(`${operations} operations, ${unknown} of unknown outcome, ${clients.acknowledgedWrites} acknowledged writes`);
-    judge("service after all three were killed, from a majority being up", times, (line) => t.diagnostic(line));
-  });
-});
+test(
+  "no acknowledged write is lost when all three nodes are killed simultaneously under load",
+  { timeout: 180_000 },
+  async (t) => {
+    await withCluster({ nodes: 3 }, async (cluster) => {
+      const clients = new RecordedClients();
+      clients.start(cluster.nodes, 2);
+      const times: number[] = [];
+      for (let trial = 0; trial < 5; trial += 1) {
+        await sleep(500);
+        await Promise.all(cluster.nodes.map((node) => node.kill()));
+        let up = 0;
+        let majorityAt = 0;
+        await Promise.all(
+          cluster.nodes.map(async (node) => {
+            await node.start();
+            up += 1;
+            if (up === 2) majorityAt = performance.now();
+          }),
+        );
+        times.push(await untilService(clients, cluster.nodes, majorityAt));
+      }
+      await clients.stop();
+      const { operations, unknown } = await clients.check(cluster.nodes);
+      t.diagnostic(`${operations} operations, ${unknown} of unknown outcome, ${clients.acknowledgedWrites} acknowledged writes`);
+      judge("service after all three were killed, from a majority being up", times, (line) => t.diagnostic(line));
+    });
+  },
+);

@@ -1,4 +1,4 @@
-/** The demo, as `npm run demo` starts it without a terminal. */
+/** Tests the demo as `npm run demo` starts it without a terminal. */
 import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -7,12 +7,12 @@ import { test } from "node:test";
 import { examples, root, run } from "./test/examples.ts";
 
 const demo = path.join(examples, "demo/main.js");
-/** The demo puts its files into the system's temporary directory. */
+/** The demo stores its files in the system's temporary directory. */
 const leftovers = (): readonly string[] => readdirSync(tmpdir()).filter((name) => name.startsWith("d-engine-demo-"));
 
 for (const kind of ["none", "silent"] as const) {
   test(
-    `the demo without commands (${kind === "none" ? "no input" : "a silent pipe"}) kills the leader, misses no write, and ends by itself`,
+    `the demo without commands (${kind === "none" ? "no input" : "a silent pipe"}) kills the leader, loses no write, and exits automatically`,
     { timeout: 60_000 },
     async () => {
       const before = leftovers();

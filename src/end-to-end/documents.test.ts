@@ -1,4 +1,4 @@
-/** The code in the documents compiles, their links resolve, and every error code has a heading. */
+/** Tests that the documentation's code compiles, its links resolve, and every error code has a heading. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import { DOCUMENTS, ROOT, blocksOf, makeApplication } from "./test/documents.ts"
 
 const blocks = DOCUMENTS.flatMap(blocksOf);
 
-test("each guide has code, and no block that these tests do not run", () => {
+test("each guide has code, and these tests run all of its blocks", () => {
   for (const guide of DOCUMENTS.filter((name) => name.startsWith("docs/guides/"))) {
     const fences = readFileSync(path.join(ROOT, guide), "utf8").match(/^\s*```/gm) ?? [];
     const run = blocks.filter(({ document, runs }) => document === guide && runs);
@@ -18,7 +18,7 @@ test("each guide has code, and no block that these tests do not run", () => {
   }
 });
 
-test("every block of TypeScript in the documents compiles", (context) => {
+test("every TypeScript block in the documentation compiles", (context) => {
   const directory = makeApplication(context);
   for (const [i, { document, line, code }] of blocks.entries()) {
     const imports = code.includes("import ") ? "" : 'import { Engine } from "d-engine"; ';
@@ -45,8 +45,8 @@ test("every block of TypeScript in the documents compiles", (context) => {
   assert.equal(status, 0, `${stdout}\n${where}`);
 });
 
-test("docs/errors.md has one heading for each code, and none for anything else", () => {
-  // The compiler checks that this list has exactly the codes that exist.
+test("docs/errors.md has exactly one heading per error code", () => {
+  // The compiler checks that this list is exhaustive.
   const codes: Readonly<Record<ErrorCode, true>> = {
     INVALID_ARGUMENT: true,
     UNAVAILABLE: true,
@@ -81,7 +81,7 @@ test("docs/errors.md has one heading for each code, and none for anything else",
   }
 });
 
-test("links between the documents lead somewhere", () => {
+test("links between documents resolve", () => {
   const broken: string[] = [];
   for (const document of DOCUMENTS) {
     const text = readFileSync(path.join(ROOT, document), "utf8");

@@ -1,6 +1,6 @@
 /**
- * This file lists the names that the package exports. A change that adds, renames or removes a
- * name also changes this list and CHANGELOG.md.
+ * Lists the package's exports. Adding, renaming or removing one requires updating this list and
+ * CHANGELOG.md.
  */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
@@ -136,7 +136,7 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
       "WatchOptions",
     ],
   },
-  // It passes on all types of "d-engine", and has none of its own.
+  // Re-exports all types of "d-engine" and has none of its own.
   "d-engine/client": { source: "src/remote/index.ts", values: ["EngineError", "connect"], types: [] },
   "d-engine/raft": {
     source: "src/raft.ts",
@@ -196,10 +196,7 @@ const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
   },
 };
 
-/**
- * Finds the names of the types that an index exports. An index is written by hand and contains
- * little else.
- */
+/** Extracts the type names that an index exports. Index files are handwritten and contain little else. */
 function exportedTypes(source: string): readonly string[] {
   const names: string[] = [];
   for (const [, list = ""] of source.matchAll(/^export type \{([^}]*)\}/gm)) {
@@ -220,12 +217,12 @@ function exportedTypes(source: string): readonly string[] {
 }
 
 for (const [name, { source, values, types }] of Object.entries(ENTRY_POINTS)) {
-  test(`${name} exports these values and no others`, async () => {
+  test(`${name} exports exactly these values`, async () => {
     const module = (await import(name)) as object;
     assert.deepEqual(Object.keys(module).toSorted(), values);
   });
 
-  test(`${name} exports these types and no others`, () => {
+  test(`${name} exports exactly these types`, () => {
     assert.deepEqual(exportedTypes(readFileSync(join(root, source), "utf8")), types);
   });
 }
@@ -235,7 +232,7 @@ test("the build compiles the file that uses the whole API", () => {
   assert.ok(Object.keys(usage).length >= 10);
 });
 
-test("the package has these entry points and no others", () => {
+test("the package has exactly these entry points", () => {
   const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as {
     readonly exports: Record<string, string | Record<string, string>>;
   };
@@ -258,7 +255,7 @@ test("the package has these entry points and no others", () => {
   );
 });
 
-test("a test gives undefined for every option of every type of options", () => {
+test("every options type is tested with all options undefined", () => {
   const tested = readFileSync(join(root, "src/end-to-end/undefined-options.integration.test.ts"), "utf8");
   const types = Object.values(ENTRY_POINTS).flatMap((entry) => entry.types.filter((name) => name.endsWith("Options")));
   assert.deepEqual(
@@ -267,7 +264,7 @@ test("a test gives undefined for every option of every type of options", () => {
   );
 });
 
-test("docs/api.md mentions every value that can be imported, and every call of an engine", () => {
+test("docs/api.md mentions every exported value and every engine method", () => {
   const page = readFileSync(join(root, "docs/api.md"), "utf8");
   const spoken = (name: string): boolean => new RegExp(`\\b${name}\\b`).test(page);
   const missing = Object.values(ENTRY_POINTS).flatMap(({ values }) => values.filter((value) => !spoken(value)));
@@ -286,7 +283,7 @@ test("docs/api.md mentions every value that can be imported, and every call of a
   assert.deepEqual(missing, []);
 });
 
-test("docs/api.md has every option that Engine.open takes", () => {
+test("docs/api.md documents every option of Engine.open", () => {
   const page = readFileSync(join(root, "docs/api.md"), "utf8");
   const text = readFileSync(join(root, "src/client/options/engine-options.ts"), "utf8");
   const options = ["LimitOptions", "EngineOptions"].flatMap((name) => {
@@ -294,7 +291,7 @@ test("docs/api.md has every option that Engine.open takes", () => {
     return [...body.slice(0, body.indexOf("\n}")).matchAll(/^ {2}readonly (\w+)\??:/gm)].map((match) => match[1]!);
   });
   assert.ok(options.includes("dataDir") && options.includes("watchersMax"));
-  const table = page.slice(page.indexOf("| option | default |"), page.indexOf("### Three members"));
+  const table = page.slice(page.indexOf("| Option | Default |"), page.indexOf("### Bootstrapping a cluster"));
   assert.deepEqual(
     options.filter((option) => option !== "limits" && !new RegExp(`^\\| \`(?:limits\\.)?${option}\``, "m").test(table)),
     [],

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { EngineError, fromWire, invalidArgument, noSpace, toWire } from "../errors.ts";
 
-test("an error is retryable only if waiting can help and a repeat cannot apply twice", () => {
+test("an error is retryable only if waiting can help and a retry cannot apply twice", () => {
   const waited = { timeoutMs: 1, waitedFor: "quorum" } as const;
   const cases: readonly (readonly [EngineError, boolean])[] = [
     [new EngineError("TIMEOUT", "", waited), true],

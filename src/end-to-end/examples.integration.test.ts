@@ -1,6 +1,4 @@
-/**
- * Every example runs and ends without an error. So does the demo with commands from a pipe.
- */
+/** Tests that every example exits cleanly, as does the demo with piped commands. */
 import assert from "node:assert/strict";
 import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -26,7 +24,7 @@ const said: Readonly<Record<string, RegExp>> = {
   "errors.js": /^refused: prefix\nin use: dataDir\nAbortError did not happen\n$/,
 };
 
-test("this file knows every example", () => {
+test("this file lists every example", () => {
   assert.deepEqual(
     readdirSync(examples).filter((name) => name.endsWith(".js")),
     Object.keys(said).toSorted(),
@@ -55,7 +53,7 @@ test("the bundle example builds and runs", { timeout: 60_000 }, async () => {
   });
 });
 
-test("the service sells each seat once, although one of its three replicas is killed", { timeout: 120_000 }, async () => {
+test("the service sells each seat once even though one of its three replicas is killed", { timeout: 120_000 }, async () => {
   const { code, output } = await run(path.join(examples, "service/main.js"), [], { kind: "none" }, root);
   assert.deepEqual(output.trimEnd().split("\n"), [
     "before the flag is set: the sale is not open",
@@ -69,13 +67,13 @@ test("the service sells each seat once, although one of its three replicas is ki
 });
 
 const demo = path.join(examples, "demo/main.js");
-test("the demo takes commands from a pipe", { timeout: 60_000 }, async () => {
+test("the demo reads commands from a pipe", { timeout: 60_000 }, async () => {
   const commands = [
     "put a 1",
     "get a",
     "cas a 1 2",
     "cas a 1 3",
-    // Each node gets one of these watches, so the killed node has one, too.
+    // One watch per node, so the killed node has one too.
     "watch b",
     "watch b",
     "watch b",

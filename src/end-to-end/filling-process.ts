@@ -1,9 +1,8 @@
 /**
- * This process has little memory. It fills its node until writes are refused, and goes on trying.
- * Then it deletes, and writes again.
+ * A memory-constrained process that fills its node until writes are rejected, keeps trying, then
+ * deletes the data and writes again.
  *
- * A test starts it with the data directory as its argument. The process prints what happened as
- * JSON.
+ * Takes the data directory as its argument and prints the outcome as JSON.
  */
 import { Engine, EngineError } from "d-engine";
 
@@ -20,7 +19,7 @@ let refused = 0;
 let used = 0;
 let max = 0;
 
-/** Several writers write new keys until enough writes were refused. */
+/** Writes new keys concurrently until enough writes have been rejected. */
 async function fill(prefix: string): Promise<number> {
   const until = performance.now() + MS_MAX;
   const value = new Uint8Array(VALUE_BYTES).fill(7);

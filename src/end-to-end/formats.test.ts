@@ -1,6 +1,6 @@
 /**
- * docs/formats.md describes the formats that the code uses. Its examples equal what the code
- * encodes, and the code can decode them.
+ * Tests that docs/formats.md matches the code: its examples equal what the code encodes, and the
+ * code can decode them.
  */
 import { decodeJson } from "../host/text.ts";
 import assert from "node:assert/strict";
@@ -52,8 +52,8 @@ const page = readFileSync(new URL("../../docs/formats.md", import.meta.url), "ut
 const utf8 = new TextEncoder();
 
 /**
- * Reads a block of the page. It contains hex digits, 'text', and repeated bytes such as 00*8. A
- * comment begins with a semicolon.
+ * Parses an example block: hex digits, 'text', and repeated bytes such as 00*8. A semicolon starts
+ * a comment.
  */
 function parseExample(text: string): Uint8Array {
   const bytes: number[] = [];
@@ -90,14 +90,14 @@ const hex = (bytes: Uint8Array): string =>
     .replace(/(.{32})/g, "$1\n");
 
 for (const [name, encoded] of formatVectors()) {
-  test(`${name} is encoded as docs/formats.md says`, () => assert.equal(hex(encoded), hex(example(name))));
+  test(`${name} is encoded as docs/formats.md specifies`, () => assert.equal(hex(encoded), hex(example(name))));
 }
 
-test("the code makes every example of the page", () => {
+test("the code produces every documented example", () => {
   assert.deepEqual([...examples.keys()].sort(), [...formatVectors().keys()].sort());
 });
 
-test("an entry and a batch header are read back", () => {
+test("an entry and a batch header are decoded", () => {
   const entry = decodeEntry(example("entry"), 0);
   assert.ok(entry !== undefined);
   assert.deepEqual(
@@ -113,7 +113,7 @@ test("an entry and a batch header are read back", () => {
   });
 });
 
-test("commands are read back, and applied with the results of the page", () => {
+test("commands are decoded and applied with the documented results", () => {
   const reader = new CommandReader();
   reader.open(example("commands"), 1);
   const read: unknown[] = [];
@@ -147,7 +147,7 @@ test("commands are read back, and applied with the results of the page", () => {
   ]);
 });
 
-test("the codes of refusals are those of the page", () => {
+test("rejection codes match the documentation", () => {
   const listed = /^Refusals: (.+?)\./ms.exec(page)?.[1]?.replaceAll("\n", " ").split(", ");
   assert.deepEqual(
     listed,
@@ -155,7 +155,7 @@ test("the codes of refusals are those of the page", () => {
   );
 });
 
-test("answers and watch events are read back", () => {
+test("read results and watch events are decoded", () => {
   const answers = new AnswerReader(example("answers"));
   assert.equal(answers.revision, 2);
   const first = answers.next();
@@ -167,11 +167,11 @@ test("answers and watch events are read back", () => {
   assert.deepEqual([expiry.kind, expiry.cause, expiry.kv.modRevision, expiry.prevKv?.modRevision], ["delete", "expiry", 3, 2]);
 });
 
-test("a configuration is read back", () => {
+test("a configuration is decoded", () => {
   assert.deepEqual(decodeConfiguration(example("configuration")), configuration);
 });
 
-test("groups of the log are read back, and are valid only at their own place", () => {
+test("log groups are decoded, and are valid only at their own position", () => {
   const head = example("segment head");
   const place = { segment: 2, nonce: 0x0badcafe, offset: 0 };
   assert.ok(verifyGroup(place, head));
@@ -193,7 +193,7 @@ test("groups of the log are read back, and are valid only at their own place", (
   assert.deepEqual([state.lastIndex, state.lastTerm, state.vote], [8, 3, { term: 3, votedFor: MEMBER_A }]);
 });
 
-test("a snapshot stream restores the state from which it was made", () => {
+test("a snapshot stream restores the state that it was taken from", () => {
   const restoring = new SnapshotRestoring({ table: createTable({ hashSeed: { low: 5, high: 6 } }) });
   assert.equal(restoring.write(example("snapshot stream")), undefined);
   const machine = restoring.finish({ index: 11, term: 3 });
@@ -204,7 +204,7 @@ test("a snapshot stream restores the state from which it was made", () => {
   );
 });
 
-/** Files of the page are written to this directory, and read back from it. */
+/** Runs `body` with a temporary directory for writing and reading back the example files. */
 function withDirectory(body: (directory: string) => void): void {
   const directory = mkdtempSync(join(tmpdir(), "d-engine-formats-"));
   try {
@@ -214,7 +214,7 @@ function withDirectory(body: (directory: string) => void): void {
   }
 }
 
-test("an identity file is read back, and one of a newer version is not taken for a damaged one", () => {
+test("an identity file is decoded, and a newer version is not mistaken for corruption", () => {
   withDirectory((directory) => {
     const fileSystem = createNodeFileSystem({ sync: false });
     const path = join(directory, "identity");
@@ -230,7 +230,7 @@ test("an identity file is read back, and one of a newer version is not taken for
   });
 });
 
-test("identities, and the questions before a founding, are those of the page", () => {
+test("identities and pre-bootstrap requests match the documentation", () => {
   const identity = {
     memberId: MEMBER_B,
     name: "n1",
@@ -260,7 +260,7 @@ test("identities, and the questions before a founding, are those of the page", (
   assert.equal(leaseOfCommand(8, 1), "0000000000080001");
 });
 
-test("frames and the messages of links are read back", () => {
+test("frames and peer connection messages are decoded", () => {
   const bodies: [string, number][] = [];
   assert.equal(new PeerFrameReader(1024, (lane, body) => bodies.push([lane, body.byteLength])).read(example("frame")), undefined);
   assert.deepEqual(bodies, [["urgent", 16]]);
@@ -285,12 +285,12 @@ test("frames and the messages of links are read back", () => {
   assert.deepEqual(decodeControl(example("pong")), { kind: "pong" });
 });
 
-test("messages of consensus are read back", () => {
+test("Raft messages are decoded", () => {
   for (const message of messages())
     assert.deepEqual(decodeRaftMessage(example(message.kind), { from: MEMBER_A, to: MEMBER_B }), message);
 });
 
-test("node frames are read back", () => {
+test("node frames are decoded", () => {
   assert.deepEqual(decodeForward(example("forward")), {
     term: 3,
     ordinal: 1,
@@ -310,7 +310,7 @@ test("node frames are read back", () => {
   assert.deepEqual(decodeSnapshotAck(example("snapshot ack")), { transfer: 1, received: 6, outcome: "installed" });
 });
 
-test("history and data count the logical bytes of the page", () => {
+test("history and data sizes match the documented logical bytes", () => {
   const kv = new KvMachine({
     table: createTable({ hashSeed: { low: 1, high: 2 } }),
     history: { revisionsMax: 1000, bytesMax: 1_000_000 },
@@ -336,7 +336,7 @@ test("history and data count the logical bytes of the page", () => {
   assert.deepEqual([kv.historyBytes - before, kv.table.dataBytes], [16 + 2 * (64 + 3) + 7, 64 + 5 + 64 + 7 + 64 + 3 + 3]);
 });
 
-test("commands, answers and snapshots of users' machines are read back", () => {
+test("commands, results and snapshots of user state machines are decoded", () => {
   const commands = new OpaqueReader(example("user commands"));
   const text = (bytes: Uint8Array | undefined): string | undefined =>
     bytes === undefined ? undefined : Buffer.from(bytes).toString();

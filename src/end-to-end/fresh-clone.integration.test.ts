@@ -1,6 +1,7 @@
 /**
- * Follows the README from top to bottom in a fresh clone, with every command exactly as written. It
- * needs npm's registry for the dependencies, and the default ports, which no other test file may use.
+ * Follows the README from top to bottom in a fresh clone, running every command exactly as written.
+ * Requires the npm registry for dependencies, and the default ports, which no other test file may
+ * use.
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -27,12 +28,12 @@ test("the README's commands work as written in a fresh clone", { skip, timeout: 
   const home = temporaryDirectory(context);
   let cwd = path.join(home, "clone");
   cloneInto(cwd);
-  // Keeps the settings that reach the registry, but not those that describe the npm script running this test.
+  // Keep the registry settings, but not those that describe the npm script running this test.
   const isInherited = (name: string): boolean => !/^(?:npm_(?!config_(?:registry|cache)$)|D_ENGINE_|ETCD|INIT_CWD)/.test(name);
   const environment = {
     ...(Object.fromEntries(Object.entries(process.env).filter(([name]) => isInherited(name))) as Record<string, string>),
     npm_config_prefix: path.join(home, "global"),
-    // The default location of this file follows the prefix.
+    // This file's default location depends on the prefix.
     npm_config_globalconfig: String(execFileSync("npm", ["config", "get", "globalconfig"])).trimEnd(),
     PATH: [path.join(home, "global/bin"), process.env["PATH"]].join(path.delimiter),
   };
@@ -82,7 +83,7 @@ test("the README's commands work as written in a fresh clone", { skip, timeout: 
   const replicas: Program[] = [];
   let server: Program | undefined;
   for (const { command, output } of COMMANDS) {
-    // That is the quick tier, which has its own run.
+    // Skip the quick tier, which runs separately.
     if (command.startsWith("npm test")) continue;
     const [, file] = /^node (\S+\.mjs)/.exec(command) ?? [];
     if (file !== undefined && !existsSync(path.join(cwd, file))) writeFileSync(path.join(cwd, file), FILES.get(file)!);

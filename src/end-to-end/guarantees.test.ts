@@ -1,7 +1,4 @@
-/**
- * docs/guarantees.md names the tests that prove each promise. These tests must exist, and each
- * promise must have some.
- */
+/** Tests that every guarantee in docs/guarantees.md cites tests, and that they exist. */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -20,14 +17,14 @@ const proofsOf = (text: string): readonly Proof[] =>
   [...text.matchAll(/^\* `(src\/[^`]+)`(?:: (.+))?$/gm)].map((match) => ({ file: match[1]!, name: match[2] }));
 
 /**
- * Finds a test's name in its file. It is a string, or the part of a template before the first
- * variable.
+ * Returns whether the source contains the test name, as a string or as a template's text before its
+ * first placeholder.
  */
 function holds(source: string, name: string): boolean {
   return [`"${name.replaceAll('"', '\\"')}"`, `\`${name}\``, `\`${name} \${`].some((text) => source.includes(text));
 }
 
-/** Lists what is wrong with the proofs of a page. */
+/** Lists the problems with a page's test citations. */
 function problems(text: string): readonly string[] {
   const found: string[] = [];
   for (const { file, name } of proofsOf(text)) {
@@ -38,12 +35,12 @@ function problems(text: string): readonly string[] {
   return found;
 }
 
-test("every test that the guarantees name exists", () => {
+test("every test that the guarantees cite exists", () => {
   assert.deepEqual(problems(page), []);
   assert.ok(proofsOf(page).length > 50);
 });
 
-test("every promise names tests", () => {
+test("every guarantee cites tests", () => {
   for (const section of page.split(/^## /m).slice(1)) {
     const title = section.slice(0, section.indexOf("\n"));
     if (/^\d/.test(title))
@@ -54,12 +51,12 @@ test("every promise names tests", () => {
   }
 });
 
-test("every line that begins like a proof is a proof", () => {
+test("every line that looks like a test citation parses as one", () => {
   const lines = page.split("\n").filter((line) => /^\s*[*-] ?`?src\//.test(line) || line.startsWith("* `"));
   assert.equal(lines.length, proofsOf(page).length);
 });
 
-test("a missing file and a missing test are found", () => {
+test("a missing file and a missing test are detected", () => {
   const text = "* `src/nowhere.test.ts`: nothing\n* `src/end-to-end/guarantees.test.ts`: a name that nobody gave\n";
   assert.equal(problems(text).length, 2);
 });

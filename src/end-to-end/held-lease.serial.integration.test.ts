@@ -1,6 +1,6 @@
 /**
- * A lease that is held outlives a busy application, but not one that hangs. The holder learns at
- * once whether it still has the lease.
+ * Tests that a held lease survives a busy application but not a hung one, and that the holder
+ * learns immediately whether it still has the lease.
  */
 import assert from "node:assert/strict";
 import { mkdtemp, rm, writeFile } from "node:fs/promises";
@@ -22,7 +22,7 @@ const isThere = async (node: TestNode, key: string): Promise<boolean> => {
 };
 
 test(
-  "a lease is kept while its holder's main thread is blocked for longer than the time to live, unless the holder allows less",
+  "a lease survives its holder's main thread blocking for longer than the TTL, unless the holder sets a lower limit",
   { timeout: 60_000 },
   async (t) => {
     await withCluster({ nodes: 3 }, async (cluster) => {
@@ -46,8 +46,8 @@ test(
 );
 
 /**
- * Returns a script that changes the wall clock in every thread of a process. Once the file exists,
- * the clock is an hour ahead.
+ * Returns a script that patches the wall clock in every thread of a process to jump an hour ahead
+ * once the file exists.
  */
 const clockSetBy = (file: string): string => `
   const { existsSync } = require("node:fs");
@@ -65,7 +65,7 @@ const clockSetBy = (file: string): string => `
 `;
 
 test(
-  "a lease is kept when its holder's wall clock is set forward by an hour",
+  "a lease survives its holder's wall clock jumping an hour ahead",
   { timeout: 60_000, skip: process.platform === "linux" ? false : "only on Linux can a node tell this from a suspension" },
   async (t) => {
     const directory = await mkdtemp(path.join(tmpdir(), "d-engine-clock-"));
@@ -103,7 +103,7 @@ for (const [nodes, name] of [
       const livedMs = performance.now() - heldAt;
       t.diagnostic(`${starts.length} starts in ${livedMs.toFixed(0)} ms`);
       assert.ok(livedMs >= ttlMs, "the lease lives for its whole time to live");
-      // The holder was killed before the first start, and has not renewed the lease since.
+      // The holder was killed before the first start and has not renewed the lease since.
       const [first = 0, lastToFindIt = first] = [starts[0], starts.at(-2)];
       assert.ok(lastToFindIt - first < ttlMs, "no start after its time to live finds the lease");
     });

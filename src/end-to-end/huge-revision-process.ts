@@ -1,16 +1,15 @@
 /**
- * This process has little memory. Its node deletes very many keys in one revision, and a watch
- * reads all of these events.
+ * A memory-constrained process whose node deletes a huge number of keys in one revision while a
+ * watch reads all the events.
  *
- * A test starts it with the number of keys as its argument, and with --expose-gc. The process
- * prints what happened as JSON.
+ * Takes the number of keys as its argument, needs --expose-gc, and prints the outcome as JSON.
  */
 import { Engine } from "d-engine";
 
 const CALLS = 2_000;
 
 const keys = Number(process.argv[2]);
-// With so little memory, history is compacted right after this revision, before it is read.
+// With this little memory, history is compacted right after this revision, before it is read.
 const engine = await Engine.open({ dataDir: "memory:" });
 await engine.waitReady();
 for (let from = 0; from < keys; from += CALLS) {
@@ -38,8 +37,8 @@ const turn = (): void => {
 };
 let turning = setImmediate(turn);
 /**
- * The number of events that came without a turn of the event loop between them. It shows for how
- * long they held up the event loop.
+ * Number of events delivered without yielding to the event loop, as a measure of how long they
+ * blocked it.
  */
 let together = 0;
 let togetherMax = 0;

@@ -1,7 +1,4 @@
-/**
- * One revision can have very many events. The memory that its watchers need does not grow with
- * their number.
- */
+/** Tests that a watcher's memory use does not grow with the number of events in a revision. */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
@@ -9,12 +6,12 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { REVISION_PART_EVENTS } from "../core/kv/watches/hub.ts";
 
-/** A million keys need no more than this either: see docs/performance.md. */
+/** A million keys need no more memory than this. See docs/performance.md. */
 const KEYS = 100_000;
 const GROWN_MB_MAX = 64;
 const HEAP_MB = 100;
 
-test("a watch reads a deletion of very many keys in parts, in bounded memory, with turns of the event loop between them", async (t) => {
+test("a watch reads a huge deletion in parts and in bounded memory, yielding to the event loop between them", async (t) => {
   const file = fileURLToPath(new URL("huge-revision-process.js", import.meta.url));
   const flags = [`--max-old-space-size=${HEAP_MB}`, "--expose-gc"];
   const { stdout } = await promisify(execFile)(process.execPath, [...flags, file, String(KEYS)], { timeout: 120_000 });

@@ -1,4 +1,4 @@
-/** A long fault-injection run with real processes. The smoke test of the quick tier kills the leader once. */
+/** A long fault-injection run with real processes. The quick tier's smoke test kills the leader only once. */
 import { test } from "node:test";
 import { withCluster } from "./orders.ts";
 import { RecordedClients } from "./recorded-clients.ts";
@@ -7,7 +7,7 @@ import { judge, untilService } from "./test/failover-times.ts";
 const TRIALS = 20;
 
 test(
-  "no acknowledged write is lost, and writes soon succeed again, when the leader is killed twenty times under load",
+  "no acknowledged write is lost, and writes resume quickly, when the leader is killed 20 times under load",
   { timeout: 300_000 },
   async (t) => {
     await withCluster({ nodes: 3 }, async (cluster) => {
@@ -21,7 +21,7 @@ test(
         await leader.kill();
         times.push(await untilService(clients, others, killedAt));
         await leader.start();
-        // The next leader is killed only when this node can replace it.
+        // Kill the next leader only once this node can replace it.
         await leader.ask({ kind: "leader" });
       }
       await clients.stop();

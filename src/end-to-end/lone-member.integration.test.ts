@@ -1,6 +1,6 @@
 /**
- * A member without other members syncs in the node's thread, and its callers read single keys from
- * shared memory. These tests show what that must not change.
+ * In a single-member cluster, the node syncs on its own thread and callers read single keys from
+ * shared memory. These tests cover what that optimization must not change.
  */
 import assert from "node:assert/strict";
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -11,7 +11,7 @@ import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { Engine, EngineError } from "d-engine";
 import { serve } from "d-engine/server";
 
-/** Opens an engine, and lets its disk prove that it is quick. */
+/** Opens an engine and lets it establish that its disk is fast. */
 async function openQuick(context: TestContext): Promise<{ engine: Engine; fault: (order: string) => string; logged: string[] }> {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-lone-"));
   const dataDir = path.join(directory, "data");
@@ -30,7 +30,7 @@ async function openQuick(context: TestContext): Promise<{ engine: Engine; fault:
   return { engine, fault, logged };
 }
 
-test("single keys are read during a sync that stalls, and everything is read during the next one", async (context) => {
+test("single keys are readable during a stalled sync, and everything is readable during the next one", async (context) => {
   const { engine, fault, logged } = await openQuick(context);
   const { signal } = new AbortController();
   for (const read of [() => engine.get("a", { signal }), async () => (await engine.range({ prefix: "a" })).kvs[0]]) {
@@ -45,7 +45,7 @@ test("single keys are read during a sync that stalls, and everything is read dur
   assert.equal(logged.filter((message) => message === "a sync of the log was slow").length, 2);
 });
 
-test("the probes are answered during a sync that stalls", async (context) => {
+test("probes respond during a stalled sync", async (context) => {
   const { engine, fault } = await openQuick(context);
   const server = await serve(engine, { listen: "127.0.0.1:0" });
   try {
@@ -62,7 +62,7 @@ test("the probes are answered during a sync that stalls", async (context) => {
   }
 });
 
-test("a lease that is renewed in time outlives a stall that is longer than its time to live", async (context) => {
+test("a lease renewed in time survives a stall longer than its TTL", async (context) => {
   const { engine, fault } = await openQuick(context);
   const lease = await engine.lease({ ttlMs: 1_500, keepAlive: false });
   for (let i = 0; i < 5; i++) await engine.put("b", "1", { lease: lease.id });
@@ -77,7 +77,7 @@ test("a lease that is renewed in time outlives a stall that is longer than its t
   assert.equal((await engine.get("b"))?.text(), "1");
 });
 
-test("a sync that fails stops the member, and its write is not acknowledged", async (context) => {
+test("a failed sync stops the member, and its write is not acknowledged", async (context) => {
   const { engine, fault } = await openQuick(context);
   fault("failing 0");
   await assert.rejects(engine.put("a", "2"), (error) => EngineError.is(error) && error.mayHaveApplied);
@@ -88,9 +88,10 @@ test("a sync that fails stops the member, and its write is not acknowledged", as
 test("nothing is read from shared memory after the node's thread has crashed", async (context) => {
   const { engine, fault } = await openQuick(context);
   const order = fault("crash 0");
-  const writing = engine.put("a", "2").catch(() => {}); // The answer may leave before the crash.
+  const writing = engine.put("a", "2").catch(() => {}); // The response may be sent before the crash.
   await setImmediate();
-  // This thread is blocked, so it does not hear of the crash. Another process could open the directory meanwhile.
+  // Block this thread so that it is not notified of the crash. Another process could open the
+  // directory meanwhile.
   const pause = new Int32Array(new SharedArrayBuffer(4));
   while (existsSync(order)) Atomics.wait(pause, 0, 0, 5);
   Atomics.wait(pause, 0, 0, 1_000);
@@ -98,7 +99,7 @@ test("nothing is read from shared memory after the node's thread has crashed", a
   await writing;
 });
 
-test("the node goes on if other code in its thread handles an uncaught error", async (context) => {
+test("the node keeps running if other code in its thread handles an uncaught error", async (context) => {
   const { engine, fault } = await openQuick(context);
   fault("crash 1");
   for (const value of ["2", "3"]) await engine.put("a", value);
@@ -110,7 +111,7 @@ test("a read does not overtake a watch that was opened before it", async (contex
   const order = fault("stall 300");
   const writing = engine.put("a", "2");
   while (existsSync(order)) await sleep(5);
-  // The watch reaches the node after that write. So the read must show the write.
+  // The watch reaches the node after that write, so the read must reflect the write.
   const watch = engine.watch("a");
   const seen = [(await engine.get("a"))?.text()];
   await writing;
@@ -122,7 +123,7 @@ test("a read does not overtake a watch that was opened before it", async (contex
   assert.ok(seen.includes("2"), seen.join());
 });
 
-test("a loop of linearizable reads lets timers run", async (context) => {
+test("a loop of linearizable reads does not starve timers", async (context) => {
   const { engine } = await openQuick(context);
   const writing = sleep(5).then(() => engine.put("b", "1"));
   for (let reads = 0; (await engine.get("b")) === undefined; reads++) assert.ok(reads < 5_000_000);

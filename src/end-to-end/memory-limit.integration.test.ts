@@ -1,6 +1,7 @@
 /**
- * A node is filled in a process with 300 MB. It refuses writes with typed errors, and neither a
- * thread nor the process ends. After a deletion it accepts writes again, without being reopened.
+ * Fills a node in a process limited to 300 MB. It must reject writes with typed errors, without
+ * crashing a thread or the process, and accept writes again after a deletion without being
+ * reopened.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -25,13 +26,13 @@ interface Told {
 }
 
 test(
-  "a full node in a process of 300 MB refuses writes, stays within its memory, and accepts writes after a deletion",
+  "a full node in a 300 MB process rejects writes, stays within its memory, and accepts writes after a deletion",
   { timeout: 180_000 },
   async (t) => {
     const directory = mkdtempSync(path.join(tmpdir(), "d-engine-memory-"));
     try {
-      // The limit of the heap decides the default quota. 48 MB of it are for the young generation.
-      // The test also measures the memory of the whole process from outside.
+      // The heap limit, of which 48 MB is the young generation, determines the default quota. The
+      // test also measures the whole process's memory externally.
       const child = spawn(
         process.execPath,
         [
@@ -64,11 +65,11 @@ test(
   },
 );
 
-/** Returns the most memory that the process has ever used, or 0 if the system does not tell. */
+/** Returns the process's peak memory use, or 0 if the system does not report it. */
 function peakMb(pid: number): number {
   try {
     return Number(/VmHWM:\s+(\d+) kB/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1] ?? 0) / 1024;
   } catch {
-    return 0; // The process has ended, or the system has no such file.
+    return 0; // The process has exited, or the system has no such file.
   }
 }

@@ -7,7 +7,7 @@ import { install, makeDirectory, runNode, write } from "./test/toolchain.ts";
 test("an application minified by webpack starts the engine's threads", { timeout: 900_000 }, (t) => {
   const directory = install([WEBPACK]);
   if (directory === undefined) return t.skip("webpack cannot be installed from npm here");
-  // The bundle goes to a directory of its own, so that it finds nothing in node_modules.
+  // Put the bundle in a separate directory so that it cannot resolve anything from node_modules.
   const elsewhere = makeDirectory();
   write(directory, {
     "application.js": APPLICATION,

@@ -1,6 +1,6 @@
 /**
- * Next.js builds applications with its own bundler and with webpack. They run as in a container
- * image: with the files that Next.js has collected, and with no others.
+ * Builds Next.js applications with its own bundler and with webpack, and runs them as in a
+ * container image, with only the files that Next.js traced.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -23,7 +23,7 @@ export async function GET() {
 }
 `;
 
-/** Starts the application that Next.js has built, and calls its route until it answers. */
+/** Starts the built application and polls its route until it responds. */
 async function askNext(directory: string): Promise<string> {
   const [port = 0] = await freePorts(1);
   const env = { ...process.env, PORT: String(port), HOSTNAME: "127.0.0.1", DATA: path.join(makeDirectory(), "data") };
@@ -44,7 +44,7 @@ async function askNext(directory: string): Promise<string> {
 }
 
 test(
-  "an application built by Next.js starts the engine's threads, with the engine in its bundle and outside",
+  "a Next.js application starts the engine's threads, whether the engine is bundled or external",
   {
     timeout: 600_000,
   },
@@ -64,8 +64,8 @@ test(
         NEXT_TELEMETRY_DISABLED: "1",
       });
       assert.equal(built.status, 0, built.output);
-      // The application runs alone, as in a container image. It has only the files that Next.js
-      // has collected.
+      // Run the application standalone, as in a container image, with only the files that Next.js
+      // traced.
       const alone = path.join(makeDirectory(), name);
       cpSync(path.join(directory, ".next/standalone"), alone, { recursive: true });
       assert.equal(await askNext(alone), "served", name); // oxlint-disable-line no-await-in-loop -- one build after the other

@@ -1,9 +1,9 @@
 /**
- * This program runs a node in its own process, so that tests can kill it, stop it and keep it
- * busy. On request it blocks its main thread or the thread pool, as a bad application would, and
- * it makes calls to its engine.
+ * Runs a node in its own process, so that tests can kill it, pause it and put it under load. On
+ * request it calls its engine, or blocks its main thread or the thread pool like a misbehaving
+ * application.
  *
- * node node-process.js OPTIONS
+ *   node node-process.js OPTIONS
  *
  * OPTIONS are the options of Engine.open, as JSON.
  */
@@ -16,13 +16,13 @@ import { serveOrders, type Leadership } from "./process-cluster.ts";
 const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
 const engine = await serveOrders(() => Engine.open(options), carryOut);
 
-/** How many changes of the leader this node has noticed since it opened. */
+/** Number of leader changes that this node has seen since it opened. */
 let leaderChanges = 0;
 void (async () => {
   for await (const _ of engine.leaderChanges()) leaderChanges += 1;
 })().catch(() => {});
 
-/** Runs several clients in this process. Each client has one write under way. */
+/** Runs several clients in this process, each with one write in flight. */
 async function load({ clients, ms, valueBytes, prefix, perSecond }: WriteLoad): Promise<LoadResult> {
   const value = new Uint8Array(valueBytes);
   const latencies: number[] = [];
@@ -59,7 +59,7 @@ function block(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
-/** Keeps this number of password hashes running in libuv's thread pool. */
+/** Keeps this many password hashes in flight in libuv's thread pool. */
 async function hash(inFlight: number, ms: number): Promise<void> {
   const deadline = performance.now() + ms;
   const hasher = async (): Promise<void> => {
@@ -85,7 +85,7 @@ function blockHolding(ms: number): StillHeld {
 
 const watched = { events: 0, lastRevision: 0, outOfOrder: 0, ended: "" };
 
-/** Starts watches, and counts their events. Resolves when the watches are registered. */
+/** Starts watches and counts their events. Resolves once the watches are registered. */
 async function startWatches(prefix: string, count: number): Promise<void> {
   const started = Array.from({ length: count }, async () => {
     const watch = engine.watch({ prefix });
@@ -142,7 +142,7 @@ async function carryOut(order: Order): Promise<unknown> {
     case "hash":
       return hash(order.inFlight, order.ms);
     case "blockPool":
-      // These hashes take longer than any test.
+      // These hashes outlast any test.
       for (let i = 0; i < order.threads; i += 1) pbkdf2("password", "salt", 2 ** 31 - 1, 64, "sha512", () => {});
       return undefined;
     case "watch":

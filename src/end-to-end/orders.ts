@@ -1,6 +1,6 @@
 /**
- * These are the orders that a test sends to a node in another process (node-process.ts), and the
- * answers. All of them are plain data. The file also starts clusters of such nodes.
+ * The commands that a test sends to a node in another process (node-process.ts) and their replies,
+ * all plain data. Also starts clusters of such nodes.
  */
 import type { Consistency } from "d-engine";
 import type { OperationBody, ReadValue } from "../testing/checkers/history.ts";
@@ -12,10 +12,7 @@ export interface WriteLoad {
   readonly ms: number;
   readonly valueBytes: number;
   readonly prefix: string;
-  /**
-   * The most writes that all clients together make in a second. If it is absent, they write as
-   * fast as they can.
-   */
+  /** Maximum writes per second across all clients. Unlimited if absent. */
   readonly perSecond?: number;
 }
 
@@ -35,14 +32,11 @@ export interface NodeSummary {
   readonly term: number | undefined;
   readonly memberId: string;
   readonly state: string;
-  /**
-   * How many changes of the leader this node has noticed since it opened. Losing the leader
-   * counts, too.
-   */
+  /** Number of leader changes seen since the node opened, including loss of the leader. */
   readonly leaderChanges: number;
 }
 
-/** The answer to an operation of a recorded history. */
+/** The result of an operation in a recorded history. */
 export interface Performed {
   readonly revision?: number;
   readonly deleted?: number;
@@ -52,47 +46,47 @@ export interface Performed {
   readonly answer?: TxnAnswer;
 }
 
-/** Counts what all watches together have seen so far. */
+/** Running totals across all watches. */
 export interface WatchedSoFar {
   readonly events: number;
   readonly lastRevision: number;
-  /** The number of batches whose revision was not above that of the batch before. */
+  /** Number of batches whose revision did not exceed that of the previous batch. */
   readonly outOfOrder: number;
   /** Why a watch ended. Empty if none has. */
   readonly ended: string;
 }
 
 /**
- * A holder learns this about its lease directly after it has blocked its own thread, before
- * anything else runs in that thread.
+ * What a holder learns about its lease right after blocking its thread, before anything else runs
+ * on that thread.
  */
 export interface StillHeld {
   readonly remainingMs: number;
-  /** The code of the error that throwIfLost() has thrown. */
+  /** Code of the error thrown by throwIfLost(). */
   readonly thrown: string | undefined;
 }
 
 export type Order =
   | { readonly kind: "perform"; readonly body: OperationBody; readonly consistency: Consistency }
   | { readonly kind: "status" }
-  /** Asks for all changes of the data from the first revision to this one. */
+  /** Requests all data changes from the first revision through this one. */
   | { readonly kind: "changes"; readonly through: number }
   | { readonly kind: "load"; readonly load: WriteLoad }
   /** Blocks the main thread. */
   | { readonly kind: "block"; readonly ms: number }
-  /** Takes a lease that is kept alive, and puts a key on it. */
+  /** Grants a kept-alive lease and attaches a key to it. */
   | { readonly kind: "hold"; readonly ttlMs: number; readonly appLagMsMax: number; readonly key: string }
-  /** Blocks the main thread, and asks directly afterwards whether the lease is still held. */
+  /** Blocks the main thread, then immediately checks whether the lease is still held. */
   | { readonly kind: "blockHolding"; readonly ms: number }
-  /** Keeps this number of password hashes running in the thread pool. */
+  /** Keeps this many password hashes in flight in the thread pool. */
   | { readonly kind: "hash"; readonly inFlight: number; readonly ms: number }
-  /** Takes this number of threads from the pool, and never gives them back. */
+  /** Occupies this many pool threads permanently. */
   | { readonly kind: "blockPool"; readonly threads: number }
-  /** Starts this number of watches of one prefix. */
+  /** Starts this many watches on one prefix. */
   | { readonly kind: "watch"; readonly prefix: string; readonly watches: number }
   | { readonly kind: "watched" }
   | { readonly kind: "memory" }
-  /** Only raft-process.ts knows these two: a command of its bank, and a query. Both are JSON. */
+  /** Only raft-process.ts supports these two: a command and a query for its bank, both JSON. */
   | { readonly kind: "propose"; readonly command: unknown }
   | { readonly kind: "query"; readonly query: unknown }
   | CommonOrder;
@@ -100,8 +94,8 @@ export type Order =
 export type TestNode = NodeProcess<Order>;
 
 /**
- * Runs `body` with a cluster, once all nodes know their leader. Afterwards the cluster is removed,
- * even after an error. `program` is a file beside this one.
+ * Runs `body` against a cluster once all nodes know the leader, then removes the cluster even on
+ * error. `program` is a file in this directory.
  */
 export async function withCluster(
   { program = "node-process.js", ...options }: Omit<ClusterOptions, "program"> & { readonly program?: string },
@@ -116,7 +110,7 @@ export async function withCluster(
   }
 }
 
-/** Returns for each node who leads, and in which term, as far as this node knows. */
+/** Returns each node's view of the leader and term. */
 export function leadershipSeenBy(nodes: readonly TestNode[]): Promise<readonly unknown[]> {
   return Promise.all(
     nodes.map(async (node) => {

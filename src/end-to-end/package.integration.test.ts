@@ -1,6 +1,6 @@
 /**
- * These tests use the package as its users get it. It is packed, installed without scripts,
- * imported and bundled. It also runs in an application that loads agents and module loaders.
+ * Tests the package as users receive it: packed, installed without scripts, imported, bundled, and
+ * run in an application with instrumentation agents and module loaders.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -73,7 +73,8 @@ interface Packed {
 }
 
 /**
- * Packs directories. With them `npm ci` in a user's project needs neither a registry nor a cache.
+ * Packs directories into tarballs, so that `npm ci` in a user's project needs neither a registry
+ * nor a cache.
  */
 function pack(places: readonly string[]): readonly Packed[] {
   return JSON.parse(
@@ -83,7 +84,7 @@ function pack(places: readonly string[]): readonly Packed[] {
 
 type Lock = Readonly<Record<string, { readonly dev?: boolean; readonly dependencies?: object }>>;
 
-/** Takes the packages that d-engine needs from the repository's lock file. */
+/** Take d-engine's dependencies from the repository's lockfile. */
 const { packages: locked } = JSON.parse(readFileSync(path.join(root, "package-lock.json"), "utf8")) as {
   readonly packages: Lock;
 };
@@ -123,7 +124,7 @@ before(() => {
 
 after(() => rmSync(directory, { recursive: true, force: true }));
 
-test("npm ci --ignore-scripts installs a working engine, and all that the server and the program need", () => {
+test("npm ci --ignore-scripts installs a working engine and everything that the server and CLI need", () => {
   writeFileSync(path.join(directory, "application.js"), application("{}"));
   assert.equal(runNode("application.js"), "works\n");
   const installed = Object.keys(
@@ -132,7 +133,7 @@ test("npm ci --ignore-scripts installs a working engine, and all that the server
   assert.deepEqual(installed.toSorted(), ["node_modules/d-engine", ...runtime].toSorted());
 });
 
-test("the published package contains the library, its types and its documents, but no tests, native code or install script", () => {
+test("the published package contains the library, types and documentation, but no tests, native code or install script", () => {
   const installed = path.join(directory, "node_modules/d-engine");
   const files = readdirSync(installed, { recursive: true, encoding: "utf8" });
   assert.deepEqual(
@@ -171,7 +172,7 @@ test("the published package contains the library, its types and its documents, b
   );
 });
 
-test("the engine loads nothing but itself", () => {
+test("the engine loads no dependencies", () => {
   const seen = path.join(directory, "seen.txt");
   const hooks = `import { appendFileSync } from "node:fs"; export async function load(url, context, next) { if (url.includes("/node_modules/")) appendFileSync(${JSON.stringify(seen)}, url + "\\n"); return next(url, context); }`;
   writeFileSync(path.join(directory, "hooks.mjs"), hooks);
@@ -187,10 +188,10 @@ test("the engine loads nothing but itself", () => {
   assert.deepEqual([...new Set(names)], ["d-engine"]);
 });
 
-test("the program is installed, runs, and finds what it needs", () => {
+test("the CLI is installed, runs, and finds its dependencies", () => {
   const program = path.join(directory, "node_modules/.bin/d-engine");
   assert.match(run(program, ["--version"], { cwd: directory }), /^etcd Version: 3\.\d+\.\d+\nd-engine: \d/);
-  // The libraries that read the configuration are there, too.
+  // The configuration parsers are installed too.
   writeFileSync(path.join(directory, "d-engine.toml"), 'name = "n1"\n');
   assert.match(
     run(program, ["config", "print", "--config-file", "d-engine.toml"], { cwd: directory }),
@@ -226,14 +227,14 @@ test("an application bundled by esbuild starts inline, as a module and as Common
   }
 });
 
-/** The documents recommend this to users whose bundler leaves out the files of the threads. */
+/** The documented workaround for bundlers that omit the worker files. */
 function copyThreads(to: string): void {
   const dist = path.join(directory, "node_modules/d-engine/dist");
   mkdirSync(to, { recursive: true });
   for (const name of readdirSync(dist)) if (name.endsWith("worker.mjs")) cpSync(path.join(dist, name), path.join(to, name));
 }
 
-test("an application bundled by esbuild starts its threads from files beside it, or from those that workerUrl names", async () => {
+test("an application bundled by esbuild starts its threads from adjacent files or from workerUrl", async () => {
   for (const format of ["esm", "cjs"] as const) {
     const beside = await bundle(`beside-${format}`, "{}", { format });
     copyThreads(path.dirname(beside));
@@ -244,7 +245,7 @@ test("an application bundled by esbuild starts its threads from files beside it,
   assert.equal(runNode(moved), "works\n");
 });
 
-test("the error of a bundle without the files of its threads, or with those of another version, says what to do", async () => {
+test("a bundle with missing or mismatched worker files fails with an actionable error", async () => {
   const file = await bundle("without", "{}", { format: "esm" });
   const failing = (): string => {
     const { status, stderr } = spawnSync(process.execPath, [file], { encoding: "utf8", timeout: 300_000 });
@@ -264,7 +265,7 @@ test("the error of a bundle without the files of its threads, or with those of a
   }
 });
 
-test("a server in a CommonJS bundle answers", async () => {
+test("a server in a CommonJS bundle responds", async () => {
   const source = path.join(directory, "server.src.js");
   writeFileSync(
     source,
@@ -295,7 +296,7 @@ test("require() returns the same exports as import", () => {
   assert.equal(runNode("required.cjs"), "true\n");
 });
 
-test("an application's own store, which loads the package itself, works in the disk's thread", () => {
+test("a custom store that imports the package itself works in the disk thread", () => {
   writeFileSync(
     path.join(directory, "store.js"),
     `import { openSegmentRecordStore } from "d-engine/storage";

@@ -1,11 +1,11 @@
-/** Makes the calls of a recorded history on an engine, and reads the history of its data. */
+/** Performs the operations of a recorded history on an engine, and reads its MVCC history. */
 import type { Consistency, Engine, Lease, Txn, TxnResult } from "d-engine";
 import type { DataChange, OperationBody } from "../testing/checkers/history.ts";
 import { answerOf } from "../testing/workloads/txn-workload.ts";
 import { readValue } from "../testing/workloads/workload.ts";
 import type { Performed } from "./orders.ts";
 
-/** Makes one call. `lease` is the one to which a put attaches its key. */
+/** Performs one operation. A put attaches its key to `lease`. */
 export async function perform(
   engine: Engine,
   body: OperationBody,
@@ -43,8 +43,8 @@ export async function perform(
 }
 
 /**
- * Returns all changes of the data from `from` up to this revision, and those of the revision
- * itself. Revision 2 is the first that can change something.
+ * Returns all data changes from `from` through the given revision, inclusive. Revision 2 is the
+ * first that can contain a change.
  */
 export async function changes(engine: Engine, through: number, from = 2): Promise<readonly DataChange[]> {
   const result: DataChange[] = [];

@@ -1,9 +1,9 @@
 /**
- * This file runs nodes in processes of their own. The demonstration, the benchmark and the tests
- * use it to start, ask and kill them. The package's own programs import it as `#process-cluster`.
+ * Runs nodes in separate processes. The demo, the benchmark and the tests use it to start, query
+ * and kill them. The package's own programs import it as `#process-cluster`.
  *
- * A program opens its node with serveOrders(). The process that has started the program sees it as
- * a NodeProcess. Several that form a cluster are a ProcessCluster.
+ * A program opens its node with serveOrders(), and its parent process sees it as a NodeProcess. A
+ * ProcessCluster is a set of these that form a cluster.
  */
 import { fork, type ChildProcess } from "node:child_process";
 import { once } from "node:events";
@@ -17,8 +17,8 @@ import { EngineError } from "../errors.ts";
 import { freeAddresses } from "../host/node-free-ports.ts";
 
 /**
- * Every program answers these two orders, besides its own. The answer to "leader" is a Leadership,
- * once the node knows a leader. "close" is answered when the node is closed.
+ * Commands that every program supports in addition to its own. "leader" replies with a Leadership
+ * once the node knows a leader, and "close" replies once the node is closed.
  */
 export type CommonOrder = { readonly kind: "leader" } | { readonly kind: "close" };
 
@@ -34,8 +34,8 @@ interface Failure {
 }
 
 /**
- * The error of a call, as the node's process has reported it. The code is GONE if the process does
- * not run, or ended before it answered.
+ * An error reported by the node's process. The code is GONE if the process is not running or exited
+ * before replying.
  */
 export class OrderFailure extends Error {
   readonly code: string;
@@ -49,10 +49,7 @@ export class OrderFailure extends Error {
 }
 
 interface Reply {
-  /**
-   * The id of the order to which this is the answer. It is absent if the process sends a message
-   * that nobody has asked for.
-   */
+  /** ID of the command that this replies to. Absent for unsolicited notifications. */
   readonly id?: number;
   readonly result?: unknown;
   readonly failure?: Failure;
@@ -60,29 +57,26 @@ interface Reply {
   readonly told?: unknown;
 }
 
-/** A message that cannot be sent any more has no reader, so the error is ignored. */
+/** Send errors are ignored, because they mean that the receiver is gone. */
 function send(reply: Reply): void {
   process.send?.(reply, undefined, undefined, () => {});
 }
 
-/**
- * Sends a message to the main process that it has not asked for. The main process gets it in
- * `onTold`.
- */
+/** Sends a notification to the parent process, which receives it in `onTold`. */
 export function tell(what: unknown): void {
   send({ told: what });
 }
 
 /**
- * Opens a node, and answers the orders of the main process from then on. The process ends when the
- * main process ends. A program calls this once.
+ * Opens a node and serves commands from the parent process, exiting when the parent does. Call once
+ * per program.
  */
 export async function serveOrders<Node, Order>(
   open: () => Promise<Node>,
   answer: (order: Order | CommonOrder) => Promise<unknown>,
 ): Promise<Node> {
   process.on("disconnect", () => process.exit(0));
-  // Ctrl-C reaches all processes at once. The main process decides what to do.
+  // Ctrl-C signals the whole process group. Leave the handling to the parent.
   process.on("SIGINT", () => {});
   const node = await open();
   process.on("message", (message) => {
@@ -106,16 +100,16 @@ export async function serveOrders<Node, Order>(
 }
 
 export interface ProcessOptions {
-  /** The compiled program. It calls serveOrders(). */
+  /** The compiled program, which calls serveOrders(). */
   readonly program: URL;
   readonly env?: Readonly<Record<string, string>>;
   readonly execArgv?: readonly string[];
-  /** A command that prepares something and then becomes Node.js, such as `nsenter ...`. */
+  /** A wrapper command that does some setup and then execs Node.js, such as `nsenter ...`. */
   readonly launcher?: readonly string[];
   readonly onTold?: (node: string, what: unknown) => void;
 }
 
-/** The process of one node, as the main process sees it. */
+/** The parent's handle on one node's process. */
 export class NodeProcess<Order> {
   readonly name: string;
   readonly #options: ProcessOptions & { readonly args: readonly string[] };
@@ -128,7 +122,7 @@ export class NodeProcess<Order> {
     this.#options = options;
   }
 
-  /** Returns a second process with the same options. It does not run yet. */
+  /** Returns a second, unstarted process with the same options. */
   twin(): NodeProcess<Order> {
     return new NodeProcess(this.name, this.#options);
   }
@@ -142,8 +136,8 @@ export class NodeProcess<Order> {
   }
 
   /**
-   * Resolves when the node is open. If the process ends before, it rejects with what the process
-   * has written to standard error. `program` is for nodes that are not always of the same version.
+   * Resolves when the node is open. Rejects with the process's stderr if it exits first. `program`
+   * allows a node to run different versions over time.
    */
   async start(program: URL = this.#options.program): Promise<void> {
     const { args, env, execArgv = [], launcher = [], onTold } = this.#options;
@@ -199,7 +193,7 @@ export class NodeProcess<Order> {
     this.#child?.kill(signal);
   }
 
-  /** Ends the process as `kill -9` does. Resolves when the process is gone. */
+  /** Kills the process with SIGKILL. Resolves when it has exited. */
   async kill(): Promise<void> {
     const child = this.#child;
     if (child === undefined) return;
@@ -208,7 +202,7 @@ export class NodeProcess<Order> {
     await ended;
   }
 
-  /** Closes the node before the process ends, and rejects if closing fails. */
+  /** Closes the node, then kills the process. Rejects if closing fails. */
   async close(): Promise<void> {
     await this.ask({ kind: "close" });
     await this.kill();
@@ -221,18 +215,15 @@ function gone(message: string): OrderFailure {
 
 export interface ClusterOptions extends ProcessOptions {
   readonly nodes: 1 | 3;
-  /** If true, n1 founds the cluster alone, and the others join it. The default is false. */
+  /** If true, n1 bootstraps the cluster alone and the others join it. Defaults to false. */
   readonly isGrowing?: boolean;
-  /**
-   * More options for the engines, the same for each. The program gets all options as JSON in its
-   * first argument.
-   */
+  /** Additional options for every engine. The program receives all options as JSON in its first argument. */
   readonly engine?: Omit<EngineOptions, "dataDir" | "name" | "peer" | "bootstrap">;
-  /** The path of the cluster's directory begins with this. */
+  /** Path prefix for the cluster's directory. */
   readonly directoryPrefix?: string;
 }
 
-/** The nodes of a cluster. Their names are n1, n2 and n3. */
+/** The nodes of a cluster, named n1, n2 and n3. */
 export class ProcessCluster<Order> {
   readonly directory: string;
   readonly nodes: readonly NodeProcess<Order>[];
@@ -242,7 +233,7 @@ export class ProcessCluster<Order> {
     this.nodes = nodes;
   }
 
-  /** Makes the directory, and starts no node. */
+  /** Creates the directory without starting any node. */
   static async create<Order>(cluster: ClusterOptions): Promise<ProcessCluster<Order>> {
     const { nodes: count, isGrowing = false, engine, directoryPrefix, ...options } = cluster;
     const names = Array.from({ length: count }, (_, i) => `n${i + 1}`);
@@ -269,8 +260,8 @@ export class ProcessCluster<Order> {
   }
 
   /**
-   * Returns the leader among these nodes, once they have one. Without an argument all running
-   * nodes are asked. Give the nodes if some are stopped.
+   * Waits for a leader among the given nodes, by default all running ones. Pass the nodes
+   * explicitly if some are paused.
    */
   leader(among: readonly NodeProcess<Order>[] = this.running): Promise<NodeProcess<Order>> {
     return leaderOf(among);
@@ -281,18 +272,18 @@ export class ProcessCluster<Order> {
     return this.nodes.filter((node) => node !== leader);
   }
 
-  /** Kills the processes that still run, and removes the directory. A second call does nothing. */
+  /** Kills any remaining processes and removes the directory. Idempotent. */
   async close(): Promise<void> {
     await Promise.all(this.nodes.map((node) => node.kill()));
     rmSync(this.directory, { recursive: true, force: true });
   }
 }
 
-/** Returns the node that leads, as soon as one of the nodes says that it does. */
+/** Returns the first of these nodes that reports itself as leader. */
 export async function leaderOf<Order>(nodes: readonly NodeProcess<Order>[]): Promise<NodeProcess<Order>> {
   for (;;) {
     for (const node of nodes) if ((await node.ask<Leadership>({ kind: "leader" })).isLeader) return node;
-    // The nodes have not noticed yet that their leader is gone.
+    // The nodes have not yet noticed that their leader is gone.
     await sleep(10);
   }
 }

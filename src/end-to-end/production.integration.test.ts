@@ -1,7 +1,7 @@
 /**
- * These tests run the commands, settings and manifests of docs/production.md as they are printed
- * there, with three members on this machine. Only addresses, ports and directories are replaced.
- * Member N listens at 127.0.0.N.
+ * Runs the commands, settings and manifests of docs/production.md as printed, with three members on
+ * this machine. Only addresses, ports and directories are substituted. Member N listens on
+ * 127.0.0.N.
  */
 import assert from "node:assert/strict";
 import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
@@ -16,7 +16,7 @@ import { until } from "../host/test/until.ts";
 const page = readFileSync(new URL("../../docs/production.md", import.meta.url), "utf8");
 const skip = process.platform === "linux" ? false : "only Linux has 127.0.0.2 without being told to";
 
-/** Finds the first code block in this language below a heading. */
+/** Returns the first code block in the given language under a heading. */
 function blockOf(heading: string, language: string): string {
   const section = page.split(/^## /m).find((text) => text.startsWith(`${heading}\n`)) ?? "";
   const found = new RegExp(`^\`\`\`${language}\\n([\\s\\S]*?)^\`\`\`$`, "m").exec(section)?.[1];
@@ -24,7 +24,7 @@ function blockOf(heading: string, language: string): string {
   return found;
 }
 
-/** Returns the arguments of `d-engine` in each line of a section that runs it. */
+/** Returns the arguments of each `d-engine` command in a section. */
 function commandsOf(heading: string): readonly string[] {
   return blockOf(heading, "sh")
     .replaceAll("\\\n", " ")
@@ -33,7 +33,7 @@ function commandsOf(heading: string): readonly string[] {
     .map((line) => line.slice("d-engine ".length));
 }
 
-/** The three machines of the page, all of them on this machine. */
+/** The guide's three machines, all mapped to this one. */
 class Machines {
   readonly #context: TestContext;
   readonly #ports: ReadonlyMap<string, number>;
@@ -49,7 +49,7 @@ class Machines {
     return new Machines(context, await freePorts(3));
   }
 
-  /** Returns the text with the addresses and directories of member 1, 2 or 3 on this machine. */
+  /** Substitutes the local addresses and directories of member 1, 2 or 3 into the text. */
   here(text: string, member = 1): string {
     return text
       .replace(/10\.0\.0\.(\d)/g, "127.0.0.$1")
@@ -103,7 +103,7 @@ async function stop(members: readonly Program[]): Promise<void> {
 }
 
 test(
-  "three members start with the page's certificates, settings and unit, and are restored from their backup",
+  "three members start with the documented certificates, settings and unit, and are restored from their backup",
   { skip, timeout: 300_000 },
   async (context) => {
     const machines = await Machines.of(context);
@@ -188,7 +188,7 @@ interface Manifest {
 }
 
 test(
-  "the pods of the page's StatefulSet form a cluster, their probes report it, and every metric of the page's alerts exists",
+  "the documented StatefulSet's pods form a cluster, their probes report it, and every alert's metric exists",
   { skip, timeout: 300_000 },
   async (context) => {
     const [service, budget, set] = parseAllDocuments(blockOf("Kubernetes", "yaml")).map((each) => each.toJS() as Manifest);
@@ -196,8 +196,8 @@ test(
     assert.deepEqual([service.kind, budget.kind, set.kind], ["Service", "PodDisruptionBudget", "StatefulSet"]);
     const { template, replicas } = set.spec;
     const [container] = template.spec.containers;
-    // Kubernetes would refuse a manifest in which these differ, or the pods would lack an address,
-    // a volume or a probe.
+    // If these differed, Kubernetes would reject the manifest, or the pods would lack an address, a
+    // volume or a probe.
     assert.equal(set.spec.serviceName, service.metadata.name);
     assert.deepEqual(service.spec.selector, template.metadata.labels);
     for (const { spec } of [budget, set]) assert.deepEqual(spec.selector, { matchLabels: template.metadata.labels });
@@ -229,8 +229,8 @@ test(
       return (await fetch(machines.here(`http://0.0.0.0:${port}${httpGet.path}`, pod + 1))).status;
     };
 
-    // A pod alone is alive, but not ready. If Kubernetes started each pod only after the one
-    // before was ready, most would never start.
+    // A lone pod is live but not ready. If Kubernetes waited for each pod to be ready before
+    // starting the next, most would never start.
     const first = startPod(0);
     await first.said(/"metrics":/);
     assert.equal(await probe(container.startupProbe, 0), 200);
@@ -257,7 +257,7 @@ test(
   },
 );
 
-test("the page's image starts with settings that the program accepts", { timeout: 60_000 }, async (context) => {
+test("the documented image starts with settings that the CLI accepts", { timeout: 60_000 }, async (context) => {
   const image = blockOf("Docker", "dockerfile");
   const environment = Object.fromEntries(
     [...image.matchAll(/^ENV (\w+)=(\S+)$/gm)].map(([, name = "", value = ""]) => [name, value]),

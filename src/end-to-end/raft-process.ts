@@ -1,10 +1,10 @@
 /**
- * This program runs a node whose state machine is a bank (examples/bank), in its own process, so
- * that tests can kill it.
+ * Runs a node with the bank state machine (examples/bank) in its own process, so that tests can
+ * kill it.
  *
- * node raft-process.js OPTIONS
+ *   node raft-process.js OPTIONS
  *
- * OPTIONS are the options of RaftNode.open without the machine, as JSON.
+ * OPTIONS are the options of RaftNode.open without the state machine, as JSON.
  */
 import { RaftNode } from "d-engine/raft";
 import type { Order } from "./orders.ts";

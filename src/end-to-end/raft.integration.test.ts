@@ -1,6 +1,6 @@
 /**
- * Three real processes run a bank, which is a user's own state machine. The leader is killed while
- * money moves. No money may appear or disappear.
+ * Runs a bank as a user state machine in three real processes, and kills the leader during
+ * transfers. No money may be created or lost.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -12,8 +12,8 @@ const KILLS = 3;
 
 interface Moved {
   /**
-   * `certain` counts the acknowledged transfers: money that came into an account, less what went
-   * out. The other two count transfers that failed, but may have happened.
+   * `certain` is each account's net change from acknowledged transfers. The other two count
+   * transfers that failed but may have been applied.
    */
   readonly certain: number[];
   readonly perhapsIn: number[];
@@ -24,7 +24,7 @@ const account = (at: number): string => `account ${at}`;
 
 /**
  * Makes transfers through one node until `clock` is stopped. Each moves one unit, so the test can
- * count what must be in each account.
+ * compute the expected balances.
  */
 async function move(node: TestNode, moved: Moved, clock: { readonly stopped: boolean }, seed: number): Promise<number> {
   let done = 0;
@@ -47,7 +47,7 @@ async function move(node: TestNode, moved: Moved, clock: { readonly stopped: boo
         moved.perhapsOut[from]!++;
         moved.perhapsIn[to]!++;
       }
-      // The node is dead, or has no leader yet.
+      // The node is down or has no leader yet.
       // oxlint-disable-next-line no-await-in-loop -- as above
       await new Promise((resolve) => setTimeout(resolve, 20));
     }
@@ -56,7 +56,7 @@ async function move(node: TestNode, moved: Moved, clock: { readonly stopped: boo
 }
 
 test(
-  "a bank counts each acknowledged transfer once, although the leader of its three processes is killed again and again",
+  "a bank applies each acknowledged transfer once while the leader of its three processes is repeatedly killed",
   { timeout: 120_000 },
   async (t) => {
     await withCluster({ nodes: 3, program: "raft-process.js" }, async (cluster) => {
@@ -74,7 +74,7 @@ test(
         const leader = await cluster.leader();
         // oxlint-disable-next-line no-await-in-loop -- as above
         await leader.kill();
-        // Another node leads before the killed one comes back.
+        // Wait for a new leader before restarting the killed one.
         // oxlint-disable-next-line no-await-in-loop -- as above
         await cluster.leader();
         // oxlint-disable-next-line no-await-in-loop -- as above

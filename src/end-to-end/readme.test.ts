@@ -1,5 +1,5 @@
 /**
- * The README's examples, on free ports and without installing anything. The fresh-clone test in the
+ * Runs the README's examples on free ports without installing anything. The fresh-clone test in the
  * integration tier runs its commands exactly as written.
  */
 import assert from "node:assert/strict";
@@ -33,7 +33,7 @@ test("the README's replicas form one cluster, and their singleton fails over", o
   await checkReplicas(replicas, ({ child }) => child.kill("SIGINT"));
 });
 
-test("the README's commands print what the README shows, one after another on a new server", options, async (context) => {
+test("the README's commands print the documented output when run in order on a new server", options, async (context) => {
   const shown = COMMANDS.filter(({ command, output }) => output !== undefined && !command.startsWith("node "));
   assert.ok(shown.some(({ command }) => command.startsWith("d-engine put")));
   const { address } = await startServer(context);

@@ -1,7 +1,7 @@
 /**
- * These clients record what they do, so that a checker can judge it afterwards. They run in the
- * test's process, so that no record is lost with a killed node. A call begins when it is sent to
- * the node's process, and ends when its answer arrives here.
+ * Clients that record a history for the checkers. They run in the test process, so that killing a
+ * node loses no records. An operation starts when it is sent to the node's process and ends when
+ * its response arrives here.
  */
 import type { Consistency } from "d-engine";
 import { checkLinearizability } from "../testing/checkers/linearizability.ts";
@@ -10,17 +10,14 @@ import type { Performed, TestNode } from "./orders.ts";
 import { OrderFailure } from "./process-cluster.ts";
 
 const KEYS: readonly string[] = Array.from({ length: 8 }, (_, i) => `key/${i}`);
-/**
- * Each client waits so long between two calls. So the engine still keeps the whole history at the
- * end.
- */
+/** Pause between a client's operations, so that the engine still retains the full history at the end. */
 const PAUSE_MS = 4;
 
 const now = (): number => performance.now();
 
 /**
- * Makes one call and records it, with its answer. It does not reject if the call fails with an
- * OrderFailure, because a failure is part of the history.
+ * Performs and records one operation and its result. An OrderFailure does not cause a rejection,
+ * because failures are part of the history.
  */
 export async function recordCall(
   operations: Operation[],
@@ -53,10 +50,7 @@ export class RecordedClients {
   #stopped = false;
   readonly #running: Promise<void>[] = [];
 
-  /**
-   * Starts `each` clients for each of these nodes. They run until stop(). If a node is down, its
-   * clients wait for it.
-   */
+  /** Starts `each` clients per node, which run until stop(). Clients wait while their node is down. */
   start(nodes: readonly TestNode[], each: number): void {
     for (const [i, node] of nodes.entries()) {
       for (let client = 0; client < each; client += 1) this.#running.push(this.#run(`${i}.${client}`, node, i * each + client));
@@ -118,10 +112,7 @@ export class RecordedClients {
     return operation;
   }
 
-  /**
-   * Reads the whole history of the data from each node, and checks all answers that the clients
-   * got against it.
-   */
+  /** Reads the full MVCC history from each node and checks every client response against it. */
   async check(
     nodes: readonly TestNode[],
   ): Promise<{ readonly operations: number; readonly unknown: number; readonly revision: number }> {

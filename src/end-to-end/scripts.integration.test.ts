@@ -1,4 +1,4 @@
-/** These tests stop the programs behind `npm start` and `npm test`, as a user does. */
+/** Tests stopping `npm start` and `npm test` the way a user would. */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -11,7 +11,10 @@ import { makeDirectory, write } from "./test/toolchain.ts";
 
 const options = { skip: process.platform === "win32", timeout: 60_000 };
 
-/** Makes a project with our scripts. Its program creates the file "running", and takes half a second to stop. */
+/**
+ * Creates a project with our scripts. Its program creates the file "running" and takes half a
+ * second to stop.
+ */
 function makeProject(start: string): string {
   const directory = makeDirectory();
   cpSync(new URL("../../scripts", import.meta.url), path.join(directory, "scripts"), { recursive: true });
@@ -33,11 +36,11 @@ async function startInGroup(directory: string): Promise<ReturnType<typeof spawn>
   return npm as typeof npm & { readonly pid: number };
 }
 
-test("SIGTERM to npm stops the program that it has started", options, async () => {
+test("SIGTERM to npm stops its child program", options, async () => {
   const directory = makeProject(`await runNode("slow.cjs", []);`);
   const npm = await startInGroup(directory);
   npm.kill("SIGTERM");
-  // The output ends when the last of the processes has ended.
+  // The output closes when the last process exits.
   await text(npm.stdout!);
   assert.ok(existsSync(path.join(directory, "stopped")));
 });

@@ -1,7 +1,4 @@
-/**
- * A node fills a real file system of 64 MB. The test mounts this file system, and is skipped where
- * it may not.
- */
+/** Fills a real 64 MB file system. The test mounts it, and is skipped where mounting is not permitted. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
@@ -28,7 +25,7 @@ async function until(what: string, holds: () => boolean): Promise<void> {
 }
 
 test(
-  "a full file system refuses growth but not deletions, loses no data, and accepts all writes once there is room again",
+  "a full file system rejects growth but not deletes, loses no data, and accepts all writes once space is freed",
   { timeout: 120_000 },
   async (t) => {
     const directory = mkdtempSync(path.join(tmpdir(), "d-engine-small-disk-"));
@@ -82,7 +79,7 @@ test(
 );
 
 test(
-  "a file system that a node has filled has room again after everything is deleted, in each of several rounds",
+  "a full file system regains free space after everything is deleted, over several rounds",
   { timeout: 120_000 },
   async (t) => {
     const directory = mkdtempSync(path.join(tmpdir(), "d-engine-small-disk-"));

@@ -1,7 +1,7 @@
 /**
- * A sync may take five seconds, and callers need not wait for it. If a follower's disk stalls, no
- * caller notices. If the leader's disk stalls, the leader hands over to another member, so that
- * nobody waits for an election.
+ * Tests that callers need not wait for a five-second sync. A stall on a follower's disk goes
+ * unnoticed, and a leader whose disk stalls transfers leadership so that no caller waits for an
+ * election.
  */
 import assert from "node:assert/strict";
 import { existsSync, writeFileSync } from "node:fs";
@@ -12,7 +12,7 @@ import { leadershipSeenBy, withCluster, type LoadResult, type NodeSummary, type 
 const STALL_MS = 5_000;
 
 test(
-  "no call fails while a sync takes five seconds, on a follower and then on the leader, which hands over",
+  "no call fails during a five-second sync on a follower, or on the leader, which transfers leadership",
   { timeout: 120_000 },
   async (t) => {
     const workerUrl = new URL("faulty/worker.js", import.meta.url).href;

@@ -1,10 +1,10 @@
-/** Other tools use the package: the oldest supported TypeScript compiles it, and Jest tests it. */
+/** Tests the package with other tools: the oldest supported TypeScript, and Jest. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { before, test, type TestContext } from "node:test";
 import { install, runNode, write } from "./test/toolchain.ts";
 
-/** The tools are installed in this directory. */
+/** The directory where the tools are installed. */
 let installed: string | undefined;
 before(() => {
   installed = install(["jest@30.5.2", "vitest@4.1.12", "typescript@5.7.2", "@types/node@20.19.43"]);
@@ -15,7 +15,7 @@ function toolsOrSkip(t: TestContext): string | undefined {
   return installed;
 }
 
-/** Uses every entry of the package, and makes a mistake that only the types can reveal. */
+/** Uses every entry point, and contains a mistake that only the types can catch. */
 const TYPED = `
 import { Engine, EngineError, type KeyValue } from "d-engine";
 import { connect, type Client } from "d-engine/client";
@@ -35,7 +35,7 @@ export async function main(): Promise<void> {
 }
 `;
 
-test("the oldest TypeScript that is supported finds the types from CommonJS and from ES modules", { timeout: 600_000 }, (t) => {
+test("the oldest supported TypeScript resolves the types from CommonJS and ES modules", { timeout: 600_000 }, (t) => {
   // docs/api.md and docs/production.md name this version.
   for (const page of ["api", "production"])
     assert.match(
@@ -57,14 +57,11 @@ test("the oldest TypeScript that is supported finds the types from CommonJS and 
   }
 });
 
-test(
-  "Jest's CommonJS tests load every entry of the package, and run an engine, a server and a cluster",
-  { timeout: 600_000 },
-  (t) => {
-    const directory = toolsOrSkip(t);
-    if (directory === undefined) return;
-    write(directory, {
-      "engine.test.js": `
+test("Jest's CommonJS tests load every entry point and run an engine, a server and a cluster", { timeout: 600_000 }, (t) => {
+  const directory = toolsOrSkip(t);
+  if (directory === undefined) return;
+  write(directory, {
+    "engine.test.js": `
       const { mkdtempSync, rmSync } = require("node:fs");
       const { tmpdir } = require("node:os");
       const { join } = require("node:path");
@@ -117,10 +114,9 @@ test(
       test("the other entries are there", () => {
         expect([typeof RaftNode.open, typeof createMemoryStorage]).toEqual(["function", "function"]);
       });`,
-    });
-    assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"), /^Tests: +6 passed, 6 total$/m);
-  },
-);
+  });
+  assert.match(runNode(directory, "node_modules/jest/bin/jest.js", "engine.test.js"), /^Tests: +6 passed, 6 total$/m);
+});
 
 /** The body of a test, in the syntax that Jest, Vitest and node:test share. */
 const UNDER_FAKE_TIMERS = `

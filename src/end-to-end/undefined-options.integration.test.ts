@@ -1,9 +1,9 @@
 /**
- * Every option may be undefined. This means the same as leaving it out. Applications write `{
- * name: process.env.NAME }`, and some compile with exactOptionalPropertyTypes, which distinguishes
- * the two.
+ * Tests that an undefined option is equivalent to an omitted one. Applications write
+ * `{ name: process.env.NAME }`, and some compile with exactOptionalPropertyTypes, which
+ * distinguishes the two.
  *
- * Each constant below must have all options of its type, or this file does not compile.
+ * Each constant below must list every option of its type, or this file does not compile.
  */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -56,7 +56,7 @@ import {
 } from "d-engine/storage";
 import { createTestCluster, type TestClusterOptions } from "d-engine/testing";
 
-/** The optional properties of T, each of them undefined. */
+/** The optional properties of T, all set to undefined. */
 type Undefined<T> = { readonly [K in keyof T as object extends Pick<T, K> ? K : never]-?: undefined };
 
 const call: Undefined<CallOptions> = { signal: undefined, timeoutMs: undefined };
@@ -250,7 +250,7 @@ test("a server ignores undefined options", async () => {
   await engine.close();
 });
 
-test("logins ignore undefined options", async () => {
+test("authentication ignores undefined options", async () => {
   const keys: Undefined<SignedTokenOptions> = { privateKey: undefined, publicKey: undefined };
   const claims: Undefined<OidcOptions> = {
     ...{ userClaim: undefined, rolesClaim: undefined, allowRoot: undefined, ca: undefined, issuerAliases: undefined },
@@ -301,7 +301,7 @@ test("certificates ignore undefined options", async () => {
   await engine.close();
 });
 
-test("the other entries ignore undefined options", async () => {
+test("the other entry points ignore undefined options", async () => {
   const machine = { apply: () => [], read: () => new Uint8Array(), snapshot: () => [], restore: () => Promise.resolve() };
   const raft = await RaftNode.open({ ...node, thread: "inline", dataDir: "memory:", stateMachine: () => machine });
   const query: Undefined<QueryOptions> = { ...call, consistency: undefined, stalenessMsMax: undefined };
@@ -333,7 +333,7 @@ test("the other entries ignore undefined options", async () => {
   await (await three.leader()).put("a", "1");
 });
 
-test("every option of connect() may be undefined", async () => {
+test("connect() ignores undefined options", async () => {
   const times = { connectTimeoutMs: undefined, timeoutMs: undefined, silenceMsMax: undefined, waitForServerMs: undefined };
   const choices = { signal: undefined, protocol: undefined, consistency: undefined, thread: undefined };
   const options: Undefined<ConnectOptions> = { ...times, ...choices, tls: undefined, auth: undefined, log: undefined };

@@ -1,8 +1,8 @@
 /**
- * This program runs a node for upgrade.interop.test.ts. It imports the engine by its path, so that
- * the test can build it from other sources, as the earlier or the next version.
+ * Runs a node for upgrade.interop.test.ts. The engine is imported by path so that the test can
+ * build it from the sources of the previous or the next version.
  *
- * node upgrade-process.js OPTIONS
+ *   node upgrade-process.js OPTIONS
  *
  * OPTIONS are the options of Engine.open, as JSON.
  */
@@ -11,11 +11,11 @@ import { Engine, type EngineOptions } from "../index.ts";
 import { serveOrders, tell, type CommonOrder, type Leadership } from "./process-cluster.ts";
 
 export type UpgradeOrder =
-  /** Writes and reads without a pause until "stop". Every write has a key of its own below `prefix`. */
+  /** Writes and reads continuously until "stop". Every write uses a unique key under `prefix`. */
   | { readonly kind: "write"; readonly prefix: string; readonly clients: number }
-  /** The answer is a WrittenSoFar. */
+  /** Replies with a WrittenSoFar. */
   | { readonly kind: "stop" }
-  /** The answer has the values of all keys, without repeats, and how many keys there are. */
+  /** Replies with the distinct values of all keys, and the key count. */
   | { readonly kind: "values" }
   | { readonly kind: "hash"; readonly revision: number | undefined }
   | { readonly kind: "backup"; readonly file: string }
@@ -23,7 +23,7 @@ export type UpgradeOrder =
   | { readonly kind: "lead" }
   | { readonly kind: "finishUpgrade" }
   | { readonly kind: "featureLevels" }
-  /** The answer has the address of each member for other members. */
+  /** Replies with each member's peer address. */
   | { readonly kind: "addresses" }
   | CommonOrder;
 
@@ -53,7 +53,7 @@ async function write(prefix: string): Promise<void> {
   }
 }
 
-/** Renewals are urgent writes, which travel to the leader in another way than puts. */
+/** Renewals are urgent writes, which reach the leader by a different path than puts. */
 async function renew(): Promise<void> {
   const lease = await engine.lease({ ttlMs: 60_000 });
   while (isWriting) await lease.renew();

@@ -1,7 +1,7 @@
 /**
- * Rolling upgrades and restarts. Three processes write all the time, and are started again one by
- * one. The earlier version comes from Git's history. The next version is made of the present
- * sources by a few changes, and has a new command.
+ * Tests rolling upgrades and restarts of three continuously writing processes. The earlier version
+ * comes from Git history. The next version is the current source with a few edits that add a new
+ * command.
  */
 import assert from "node:assert/strict";
 import { cpSync, createReadStream, mkdtempSync, renameSync, rmSync } from "node:fs";
@@ -25,7 +25,7 @@ type Node = NodeProcess<UpgradeOrder>;
 const PRESENT = new URL("upgrade-process.js", import.meta.url);
 const CLIENTS = 4;
 
-/** A put of the next version is a new command, which marks the value. */
+/** In the next version, a put is a new command that marks the value. */
 const NEXT: readonly Edit[] = [
   ...NEXT_EDITS,
   { file: "version.ts", find: `VERSION = "${VERSION}"`, replace: `VERSION = "${NEXT_VERSION}"` },
@@ -49,12 +49,12 @@ class Upgrade {
     this.onTold = (_, what) => logs.push(what as LogRecord);
   }
 
-  /** Lets a node write, under new keys. */
+  /** Starts a node writing under new keys. */
   async write(node: Node): Promise<void> {
     await node.ask({ kind: "write", prefix: `${node.name}/${this.#runs++}`, clients: CLIENTS });
   }
 
-  /** No call of this node may have failed. */
+  /** Asserts that none of the node's calls failed. */
   async stopWriting(node: Node): Promise<void> {
     const { writes, errors } = await node.ask<WrittenSoFar>({ kind: "stop" });
     assert.deepEqual(errors, [], `calls of ${node.name} failed`);
@@ -62,7 +62,7 @@ class Upgrade {
     this.#writes += writes;
   }
 
-  /** Starts each node again with this program, one after the other, while the others write. */
+  /** Restarts each node in turn with the given program while the others write. */
   async roll(
     program: URL,
     { onDown, onUp }: { onDown?(node: Node): void; onUp?(node: Node): Promise<void> } = {},
@@ -81,11 +81,11 @@ class Upgrade {
     await sleep(300);
   }
 
-  /** Checks that all writes are there, and that all members have the same data. Returns the values. */
+  /** Checks that no write is lost and that all members have the same data. Returns the values. */
   async check(t: TestContext, nodes: readonly Node[] = this.cluster.nodes): Promise<readonly string[]> {
     for (const node of nodes) await this.stopWriting(node);
     const found: { readonly values: readonly string[]; readonly count: number }[] = [];
-    // These reads are linearizable, so that each member has applied everything.
+    // These reads are linearizable, which ensures that each member has applied everything.
     for (const node of nodes) found.push(await node.ask({ kind: "values" }));
     const { values, count } = found[0]!;
     assert.equal(count, this.#writes);
@@ -99,7 +99,7 @@ class Upgrade {
     return values.toSorted();
   }
 
-  /** Waits for a message of the log. */
+  /** Waits for a log message. */
   async logged(pattern: RegExp): Promise<void> {
     const isThere = (): boolean => this.#logs.some(({ message, fields }) => pattern.test(`${message} ${JSON.stringify(fields)}`));
     for (let waited = 0; !isThere(); waited += 50) {
@@ -121,7 +121,7 @@ async function withUpgrade(
   const { file, close } = await buildEdited(NEXT, "end-to-end/upgrade-process.ts");
   const next = pathToFileURL(file);
   try {
-    // The threads have files of their own, which are of the present version.
+    // Run inline, because the worker files are from the current version.
     await withCluster(begins(next), { thread: "inline", ...more }, (upgrade) => run(upgrade, next));
   } finally {
     await close();
@@ -151,7 +151,7 @@ async function withCluster(
 }
 
 test(
-  "a cluster of version 0.1 is upgraded, rolled back and upgraded for good",
+  "a version 0.1 cluster is upgraded, rolled back and upgraded permanently",
   { timeout: 180_000, skip: LACKS_HISTORY },
   async (t) => {
     const directory = mkdtempSync(path.join(tmpdir(), "d-engine-earlier-"));
@@ -162,7 +162,7 @@ test(
       const backup = path.join(directory, "backup");
       await n1.ask({ kind: "backup", file: backup });
       await Engine.restore({ from: createReadStream(backup), dataDir: path.join(directory, "restored") });
-      // While n1 is the only one of its version, each version leads the other.
+      // While n1 is the only member on its version, let each version lead the other.
       const leadInTurns = async (node: Node): Promise<void> => {
         for (const leader of node === n1 ? [n1, n2] : []) {
           await leader.ask({ kind: "lead" });
@@ -222,80 +222,75 @@ test("a rolling restart in which the new process starts first, as with pm2, fail
   });
 });
 
-test(
-  "an upgrade member by member fails no call, and once it is finished, older versions are refused",
-  { timeout: 120_000 },
-  async (t) => {
-    await withUpgrade(async (upgrade, next) => {
-      const { cluster } = upgrade;
-      const [n1, n2, n3] = cluster.nodes as readonly [Node, Node, Node];
-      const directory = path.join(cluster.directory, "n3");
-      await upgrade.roll(next, {
-        onDown: (node) => {
-          if (node === n3)
-            cpSync(directory, `${directory}-before`, { recursive: true, filter: (file) => !file.endsWith(".sock") });
-        },
-        onUp: async (node) => {
-          if (node === n3) return;
-          const older = node === n1 ? ["n2", "n3"] : ["n3"];
-          assert.deepEqual(await levelsOf(node), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: older });
-          await assert.rejects(
-            n2.ask({ kind: "finishUpgrade" }),
-            (error) =>
-              error instanceof OrderFailure && error.code === "REFUSED" && error.message.endsWith(`runs on ${older.join(", ")}`),
-          );
-        },
-      });
-      assert.deepEqual(await levelsOf(n2), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
-      assert.equal(await n2.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
-      assert.equal(await n1.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
-      await sleep(300);
-      assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
-
-      await n3.close();
-      await assert.rejects(
-        n3.start(PRESENT),
-        new RegExp(
-          `level ${NEXT_LEVEL}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}: use that version`,
-        ),
-      );
-      await n3.start(next);
-      assert.deepEqual(await n3.ask({ kind: "values" }), await n1.ask({ kind: "values" }));
-      await n3.close();
-      // Its directory as it was before the upgrade does not know of the level. But the others do.
-      renameSync(directory, `${directory}-after`);
-      renameSync(`${directory}-before`, directory);
-      await n3.start(PRESENT);
-      await upgrade.logged(
-        /a majority of the members refuses this one: the cluster has feature level \d+, which needs d-engine 99\.0\.0 or later/,
-      );
-      await n3.kill();
-
-      const [addresses, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
-      const options: EngineOptions = {
-        dataDir: path.join(cluster.directory, "n4"),
-        name: "n4",
-        thread: "inline",
-        peer: { listen: own["n4"]! },
-        join: addresses,
-      };
-      const n4 = new NodeProcess<UpgradeOrder>("n4", {
-        program: PRESENT,
-        args: [JSON.stringify(options)],
-        onTold: upgrade.onTold,
-      });
-      try {
-        await n4.start();
-        await upgrade.logged(/has not joined its cluster yet .*needs d-engine 99\.0\.0 or later/);
-      } finally {
-        await n4.kill();
-      }
+test("a rolling upgrade fails no call, and older versions are rejected once it is finished", { timeout: 120_000 }, async (t) => {
+  await withUpgrade(async (upgrade, next) => {
+    const { cluster } = upgrade;
+    const [n1, n2, n3] = cluster.nodes as readonly [Node, Node, Node];
+    const directory = path.join(cluster.directory, "n3");
+    await upgrade.roll(next, {
+      onDown: (node) => {
+        if (node === n3) cpSync(directory, `${directory}-before`, { recursive: true, filter: (file) => !file.endsWith(".sock") });
+      },
+      onUp: async (node) => {
+        if (node === n3) return;
+        const older = node === n1 ? ["n2", "n3"] : ["n3"];
+        assert.deepEqual(await levelsOf(node), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: older });
+        await assert.rejects(
+          n2.ask({ kind: "finishUpgrade" }),
+          (error) =>
+            error instanceof OrderFailure && error.code === "REFUSED" && error.message.endsWith(`runs on ${older.join(", ")}`),
+        );
+      },
     });
-  },
-);
+    assert.deepEqual(await levelsOf(n2), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
+    assert.equal(await n2.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
+    assert.equal(await n1.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
+    await sleep(300);
+    assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
+
+    await n3.close();
+    await assert.rejects(
+      n3.start(PRESENT),
+      new RegExp(
+        `level ${NEXT_LEVEL}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}: use that version`,
+      ),
+    );
+    await n3.start(next);
+    assert.deepEqual(await n3.ask({ kind: "values" }), await n1.ask({ kind: "values" }));
+    await n3.close();
+    // Its pre-upgrade directory does not know about the new level, but the other members do.
+    renameSync(directory, `${directory}-after`);
+    renameSync(`${directory}-before`, directory);
+    await n3.start(PRESENT);
+    await upgrade.logged(
+      /a majority of the members refuses this one: the cluster has feature level \d+, which needs d-engine 99\.0\.0 or later/,
+    );
+    await n3.kill();
+
+    const [addresses, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
+    const options: EngineOptions = {
+      dataDir: path.join(cluster.directory, "n4"),
+      name: "n4",
+      thread: "inline",
+      peer: { listen: own["n4"]! },
+      join: addresses,
+    };
+    const n4 = new NodeProcess<UpgradeOrder>("n4", {
+      program: PRESENT,
+      args: [JSON.stringify(options)],
+      onTold: upgrade.onTold,
+    });
+    try {
+      await n4.start();
+      await upgrade.logged(/has not joined its cluster yet .*needs d-engine 99\.0\.0 or later/);
+    } finally {
+      await n4.kill();
+    }
+  });
+});
 
 test(
-  "an upgrade finishes by itself when all members have run the newer version for long enough",
+  "an upgrade finishes automatically once all members have run the newer version long enough",
   { timeout: 120_000 },
   async (t) => {
     const finishes = async (upgrade: Upgrade, next: URL): Promise<void> => {
@@ -312,7 +307,7 @@ test(
   },
 );
 
-test("a new cluster begins at the newest level that all its members know", { timeout: 60_000 }, async (t) => {
+test("a new cluster starts at the highest level that all its members support", { timeout: 60_000 }, async (t) => {
   const isNewest = async (upgrade: Upgrade): Promise<void> => {
     assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), { cluster: NEXT_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
     assert.deepEqual(await upgrade.check(t), ["written2"]);
@@ -320,7 +315,7 @@ test("a new cluster begins at the newest level that all its members know", { tim
   await withUpgrade(isNewest, { begins: (next) => next });
 });
 
-test("all members can go back to the older version until the upgrade is finished", { timeout: 120_000 }, async (t) => {
+test("all members can roll back to the older version until the upgrade is finished", { timeout: 120_000 }, async (t) => {
   await withUpgrade(async (upgrade, next) => {
     await upgrade.roll(next);
     await upgrade.roll(PRESENT);

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { formatAddress, isLoopback, parseAddress } from "./address.ts";
 
-test("names, IPv4 and bracketed IPv6 addresses with a port are read", () => {
+test("host names, IPv4 and bracketed IPv6 addresses with a port are parsed", () => {
   const cases: readonly (readonly [string, string, number])[] = [
     ["localhost:1", "localhost", 1],
     ["DB-1.Example.com:2380", "db-1.example.com", 2380],
@@ -15,7 +15,7 @@ test("names, IPv4 and bracketed IPv6 addresses with a port are read", () => {
   for (const [text, host, port] of cases) assert.deepEqual(parseAddress(text), { host, port }, text);
 });
 
-test("any other text is refused", () => {
+test("any other text is rejected", () => {
   const bad = [
     "",
     ":",
@@ -49,7 +49,7 @@ test("any other text is refused", () => {
   for (const text of bad) assert.equal(parseAddress(text), undefined, JSON.stringify(text));
 });
 
-test("formatAddress() gives the text that was read", () => {
+test("formatAddress() returns the text that was parsed", () => {
   for (const text of ["a.b:1", "10.0.0.1:2380", "[::1]:2380"]) {
     const address = parseAddress(text);
     assert.ok(address !== undefined);

@@ -1,12 +1,8 @@
-/**
- * Addresses of the form "host:port", paths of sockets in the file system, and the question which
- * hosts only this machine can reach.
- */
+/** Parses and formats "host:port" addresses and Unix socket paths, and detects loopback hosts. */
 import { isIP, isIPv4, isIPv6 } from "node:net";
 
-/** A host and a port. */
 export interface Address {
-  /** A name, an IPv4 address, or an IPv6 address without its brackets. Names are in lower case. */
+  /** A lower-case hostname, an IPv4 address, or an IPv6 address without brackets. */
   readonly host: string;
   readonly port: number;
 }
@@ -16,8 +12,8 @@ const HOST_LENGTH_MAX = 253;
 const LABEL = /^[a-z0-9_](?:[a-z0-9_-]{0,61}[a-z0-9_])?$/;
 
 /**
- * Reads an address such as "db-1:2380", "10.0.0.1:2380" or "[::1]:2380". Returns undefined for any
- * other text. Port 0 is accepted; the caller decides whether it makes sense.
+ * Parses an address such as "db-1:2380", "10.0.0.1:2380" or "[::1]:2380". Returns undefined if it
+ * is malformed. Port 0 is accepted and left to the caller to validate.
  */
 export function parseAddress(text: string): Address | undefined {
   if (text.length > ADDRESS_LENGTH_MAX) return undefined;
@@ -31,36 +27,33 @@ export function parseAddress(text: string): Address | undefined {
   return isHostName(host) ? { host, port } : undefined;
 }
 
-/** Writes an address in the form that parseAddress() reads. */
+/** The inverse of parseAddress(). */
 export function formatAddress(address: Address): string {
-  // The first call of isIPv6() compiles a pattern for 10 ms, in each thread.
+  // The first call to isIPv6() in each thread spends 10 ms compiling a regular expression.
   return address.host.includes(":") && isIPv6(address.host)
     ? `[${address.host}]:${address.port}`
     : `${address.host}:${address.port}`;
 }
 
-/** A socket in the file system, which only this machine can reach. */
+/** A Unix domain socket, reachable only from this host. */
 export interface SocketPath {
   readonly path: string;
 }
 
-/**
- * A place at which a member can be reached. A member listens at all of its places, and others try
- * them one after another.
- */
+/** One of a member's endpoints. A member listens on all of them, and peers try them in order. */
 export type MemberPlace = Address | SocketPath;
 
-/** The longest path of a socket that every operating system accepts. */
+/** Longest socket path that every operating system accepts. */
 const PATH_BYTES_MAX = 103;
 
-/** Tells whether the operating system accepts the path for a socket. */
+/** Returns whether the path is valid for a Unix socket. */
 export function isSocketPath(path: string): boolean {
   return path !== "" && !path.includes("\0") && new TextEncoder().encode(path).length <= PATH_BYTES_MAX;
 }
 
 /**
- * Reads "host:port", "unix:PATH", or several of them with commas in between. Returns undefined if
- * one of them is neither.
+ * Parses a comma-separated list of "host:port" and "unix:PATH" endpoints. Returns undefined if any
+ * is malformed.
  */
 export function parseMemberPlaces(text: string): readonly MemberPlace[] | undefined {
   const places = text.split(",").map((each): MemberPlace | undefined => {
@@ -71,34 +64,34 @@ export function parseMemberPlaces(text: string): readonly MemberPlace[] | undefi
   return places.every((place) => place !== undefined) ? places : undefined;
 }
 
-/** Writes places in the form that parseMemberPlaces() reads. */
+/** The inverse of parseMemberPlaces(). */
 export function formatMemberPlaces(places: readonly MemberPlace[]): string {
   return places.map((place) => ("path" in place ? `unix:${place.path}` : formatAddress(place))).join(",");
 }
 
-/** The longest text with the places of one member. */
+/** Maximum length of one member's endpoint list. */
 const PLACES_LENGTH_MAX = 1_000;
 
-/** Tells whether the value names places that others can dial. So each has a port. */
+/** Returns whether the value is a list of endpoints that peers can dial, which rules out port 0. */
 export function areDialable(text: unknown): text is string {
   if (typeof text !== "string" || text.length > PLACES_LENGTH_MAX) return false;
   return parseMemberPlaces(text)?.every((place) => "path" in place || (place.port !== 0 && !isWildcard(place.host))) === true;
 }
 
-/** Tells whether two texts have a place in common. An empty text has none. */
+/** Returns whether two endpoint lists overlap. An empty string has no endpoints. */
 export function sharePlace(one: string, other: string): boolean {
   const places = new Set(one === "" ? [] : one.split(","));
   return other.split(",").some((place) => places.has(place));
 }
 
-/** Tells whether a host stands for every address of this machine. */
+/** Returns whether the host is a wildcard for all local addresses. */
 export function isWildcard(host: string): boolean {
   return host === "0.0.0.0" || host === "::";
 }
 
 /**
- * Tells whether only this machine can reach the host: "localhost", 127.0.0.0/8, ::1, and IPv4
- * loopback addresses written as IPv6.
+ * Returns whether the host is loopback: "localhost", 127.0.0.0/8, ::1, or an IPv4-mapped loopback
+ * address.
  */
 export function isLoopback(host: string): boolean {
   const name = host.toLowerCase().replace(/^\[(.*)\]$/, "$1");
@@ -116,7 +109,7 @@ export function isLoopback(host: string): boolean {
 function isLoopbackV6(host: string): boolean {
   const mapped = /^(?:::|(?:0{1,4}:){5})ffff:(\d+\.\d+\.\d+\.\d+)$/.exec(host);
   if (mapped !== null) return (mapped[1] as string).startsWith("127.");
-  // The address ::1 has many spellings. Without zeros and colons, only its last digit is left.
+  // ::1 has many spellings, but all reduce to a final "1" once zeros and colons are removed.
   return !host.includes(".") && !host.includes("%") && host.endsWith("1") && host.replace(/[0:]/g, "") === "1";
 }
 
@@ -124,6 +117,6 @@ function isHostName(host: string): boolean {
   if (host.length === 0 || host.length > HOST_LENGTH_MAX) return false;
   if (isIPv4(host)) return true;
   const labels = host.replace(/\.$/, "").split(".");
-  // A name of only digits and dots is an IPv4 address with an error.
+  // A name of only digits and dots is a malformed IPv4 address.
   return labels.every((label) => LABEL.test(label)) && !/^[\d.]+$/.test(host);
 }

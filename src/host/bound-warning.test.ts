@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BoundWarning } from "./bound-warning.ts";
 
-test("the warning is given once, and again only after the count has gone down", () => {
+test("the warning fires once, and again only after the count has dropped", () => {
   const warning = new BoundWarning(10);
   const dueAt = (counts: readonly number[]): number[] => counts.filter((count) => warning.isDue(count));
   assert.deepEqual(dueAt([1, 7, 8, 9, 10, 7, 8, 6, 9]), [8]);

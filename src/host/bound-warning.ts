@@ -1,16 +1,16 @@
 /**
- * The share of a bound at which a warning is due, so that somebody can raise the bound before
- * anything is refused.
+ * Fraction of a limit that triggers a warning, so that an operator can raise the limit before
+ * requests are rejected.
  */
 
 const WARN_AT = 0.8;
 /**
- * The share below which the warning can be given again. It is lower than WARN_AT, so that a number
- * that goes up and down a little causes only one warning.
+ * Fraction below which the warning is rearmed. It is lower than WARN_AT to provide hysteresis, so
+ * that a fluctuating count warns only once.
  */
 const FORGET_AT = 0.6;
 
-/** Decides when to warn that a bound is near. Each bound has one such object. */
+/** Decides when to warn that a limit is being approached. One instance per limit. */
 export class BoundWarning {
   readonly max: number;
   #isTold = false;
@@ -19,9 +19,7 @@ export class BoundWarning {
     this.max = max;
   }
 
-  /**
-   * Call this with each change of the count. It returns true if the warning has to be given now.
-   */
+  /** Returns whether to warn now. Call on every change of the count. */
   isDue(count: number): boolean {
     if (count < this.max * FORGET_AT) this.#isTold = false;
     if (this.#isTold || count < this.max * WARN_AT) return false;

@@ -3,7 +3,7 @@ import { GCProfiler, getHeapStatistics } from "node:v8";
 import { test } from "node:test";
 import { createBufferCollector } from "./buffer-collector.ts";
 
-test("a thread that drops many large buffers has few of them in memory", () => {
+test("a thread that discards many large buffers retains few of them", () => {
   const collect = createBufferCollector(8 << 20)!;
   const before = getHeapStatistics().external_memory;
   let most = 0;
@@ -13,12 +13,12 @@ test("a thread that drops many large buffers has few of them in memory", () => {
     collect();
     most = Math.max(most, getHeapStatistics().external_memory - before);
   }
-  // V8 frees some of them a little later.
+  // V8 frees some of them slightly later.
   assert.ok(last !== undefined && most < 32 << 20, `${most} bytes`);
   assert.equal("gc" in globalThis, false);
 });
 
-test("nothing is collected if the memory is large", () => {
+test("nothing is collected if memory is plentiful", () => {
   assert.equal(createBufferCollector(100 << 20), undefined);
 });
 

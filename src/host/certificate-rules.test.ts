@@ -12,19 +12,19 @@ const certificate = new X509Certificate(
 
 const isLetIn = (rules: Partial<CertificateRules>): boolean => refusalByRules(certificate, { ...NONE, ...rules }) === undefined;
 
-test("a certificate is accepted for any of its hosts, addresses and wildcards, but not for its common name", () => {
+test("a certificate matches any of its hosts, addresses and wildcards, but not its common name", () => {
   for (const host of ["db-1.test", "DB-1.test", "a.apps.test", "10.0.0.1"])
     assert.ok(isLetIn({ hosts: ["other.test", host] }), host);
   for (const host of ["cn.test", "db-2.test", "apps.test", "a.b.apps.test", "10.0.0.2", "test"])
     assert.ok(!isLetIn({ hosts: [host] }), host);
 });
 
-test("a common name is compared as a whole", () => {
+test("a common name must match exactly", () => {
   assert.ok(isLetIn({ names: ["x", "cn.test"] }));
   for (const name of ["cn", "CN=cn.test", "db-1.test", ""]) assert.ok(!isLetIn({ names: [name] }), name);
 });
 
-test("a revoked certificate is refused, and so is a missing one if a name is required", () => {
+test("a revoked certificate is rejected, as is a missing one if a name is required", () => {
   assert.ok(!isLetIn({ revoked: new Set(["01", certificate.serialNumber]) }));
   assert.ok(isLetIn({ revoked: new Set(["01"]) }));
   assert.notEqual(refusalByRules(undefined, { ...NONE, names: ["a"] }), undefined);

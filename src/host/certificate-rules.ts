@@ -1,38 +1,34 @@
 /**
- * Rules that a certificate must meet in addition to being signed by the right authority: the names
- * in it, and a list of revoked certificates. A listener checks them when a connection begins.
- * Members also check the certificate of a member that they dial.
+ * Certificate checks beyond the CA signature: allowed names and revocation. Listeners apply them to
+ * each new connection, and members also apply them to the peers that they dial.
  */
 // oxlint-disable-next-line no-restricted-imports -- it reads certificates, and draws nothing.
 import type { X509Certificate } from "node:crypto";
 import { isIP } from "node:net";
 
-/** The rules for a certificate. This is plain data that can be sent to other threads. */
+/** Certificate rules, as plain data that can be sent to other threads. */
 export interface CertificateRules {
-  /** The common names that are allowed. undefined allows any. */
+  /** Allowed common names, or undefined to allow any. */
   readonly names: readonly string[] | undefined;
-  /** The hosts and IP addresses of which the certificate must name one. undefined allows any. */
+  /**
+   * Hostnames and IP addresses of which the certificate must name at least one, or undefined to
+   * allow any.
+   */
   readonly hosts: readonly string[] | undefined;
   /** The URIs of which the certificate must have one. "PREFIX/*" matches all below it. undefined allows any. */
   readonly uris?: readonly string[] | undefined;
-  /**
-   * The revoked serial numbers, as Node.js writes them. They also apply to the certificates that
-   * have signed this one.
-   */
+  /** Revoked serial numbers, in Node.js's format. They also apply to the certificate's issuers. */
   readonly revoked: ReadonlySet<string>;
 }
 
-/**
- * Returns the rules, or undefined if they allow every certificate. Then no certificate has to be
- * looked at.
- */
+/** Returns the rules, or undefined if they allow everything and certificates need not be inspected. */
 export function certificateRules(rules: CertificateRules): CertificateRules | undefined {
   return (rules.names ?? rules.hosts ?? rules.uris) === undefined && rules.revoked.size === 0 ? undefined : rules;
 }
 
 /**
- * Returns why a certificate is refused, or undefined if it is accepted. `certificate` is undefined
- * if none was shown. Only the rules about names refuse that.
+ * Returns the reason for rejecting a certificate, or undefined to accept it. `certificate` is
+ * undefined if none was presented, which only the name rules reject.
  */
 export function refusalByRules(
   certificate: X509Certificate | undefined,
@@ -50,8 +46,8 @@ export function refusalByRules(
 }
 
 /**
- * Returns the common name. It returns an empty text if there is none or if there are several,
- * because another program might read a different one.
+ * Returns the common name, or "" if there is none. Multiple common names also yield "", because
+ * other software might pick a different one.
  */
 export function commonNameOf(certificate: X509Certificate): string {
   // A SPIFFE certificate may have no subject.
@@ -74,16 +70,13 @@ function hasUri(certificate: X509Certificate, allowed: string): boolean {
   return altNamesOf(certificate).some((name) => (wanted.endsWith("/*") ? name.startsWith(wanted.slice(0, -1)) : name === wanted));
 }
 
-/** Tells whether the certificate names this host. Its common name does not count, as in etcd. */
+/** Returns whether the certificate names this host. As in etcd, the common name is ignored. */
 function isNamed(certificate: X509Certificate, host: string): boolean {
   if (isIP(host) !== 0) return certificate.checkIP(host) !== undefined;
   return certificate.checkHost(host, { subject: "never", partialWildcards: false }) !== undefined;
 }
 
-/**
- * Returns the certificate that signed this one, if it was shown. An authority signs its own
- * certificate.
- */
+/** Returns the issuer's certificate, if it was presented. A root CA is self-signed. */
 function above(certificate: X509Certificate): X509Certificate | undefined {
   const { issuerCertificate } = certificate;
   return issuerCertificate?.fingerprint256 === certificate.fingerprint256 ? undefined : issuerCertificate;

@@ -1,56 +1,47 @@
 /**
- * Time, as a node sees it. Every wait and every timestamp of simulated code goes through this
- * interface, so that the simulator can use virtual time.
+ * A node's view of time. Simulated code takes all timers and timestamps from this interface, so
+ * that the simulator can substitute virtual time.
  */
 export interface Clock {
   /**
-   * Returns monotonic milliseconds with fractions. All threads of the process count from the same
-   * origin. The clock stands still while the machine is suspended.
+   * Returns monotonic time in fractional milliseconds, with the same origin in all threads of the
+   * process. Does not advance while the machine is suspended.
    */
   now(): number;
-  /**
-   * Returns the milliseconds of the wall clock since the Unix epoch. The wall clock may jump
-   * forwards and backwards.
-   */
+  /** Returns wall-clock time in milliseconds since the Unix epoch. May jump forward or backward. */
   wallNow(): number;
   /**
-   * Returns milliseconds that also pass while the machine is suspended, and that nobody can set.
-   * All threads of the process count from the same origin. The method is absent if the operating
-   * system does not know this time. Then only the wall clock shows a suspension.
+   * Returns milliseconds from a clock that cannot be set and keeps running during suspend, with the
+   * same origin in all threads of the process. Absent if the OS has no such clock, in which case
+   * only the wall clock reveals a suspend.
    */
   elapsedNow?(): number;
-  /** Runs `run` once, not earlier than `delayMs` from now. */
+  /** Calls `run` once, no earlier than `delayMs` from now. */
   setTimer(delayMs: number, run: () => void): Timer;
-  /**
-   * Runs `run` once, after all input that is ready now was delivered, at the end of this turn of
-   * the event loop.
-   */
+  /** Calls `run` once at the end of this event-loop iteration, after all ready input has been delivered. */
   defer(run: () => void): void;
 }
 
-/** A timer that was set with Clock.setTimer(). */
+/** A timer created by Clock.setTimer(). */
 export interface Timer {
-  /** Cancels the timer. After a first call, or after the timer has run, this does nothing. */
+  /** Cancels the timer. No-op if it has already fired or been canceled. */
   cancel(): void;
   /**
-   * Makes a timer that still waits run later: not earlier than `delayMs` from now. This costs less
-   * than a new timer. The method is absent if it would not.
+   * Postpones a pending timer to no earlier than `delayMs` from now. Present only if that is
+   * cheaper than creating a new timer.
    */
   postpone?(delayMs: number): void;
-  /**
-   * Lets the process end although the timer waits. It is absent if a timer never keeps a process
-   * running.
-   */
+  /** Lets the process exit while the timer is pending. Absent if timers never keep the process alive. */
   unref?(): void;
 }
 
-/**
- * The longest time that a timer of Node.js can wait, in milliseconds: 24.8 days. Node.js waits 1
- * ms instead if the time is longer.
- */
+/** Maximum delay of a Node.js timer, in milliseconds (24.8 days). Node.js treats a longer delay as 1 ms. */
 export const TIMER_MS_MAX = 2_147_483_647;
 
-/** Turns a reading of wallNow() into a Date. Simulated code may not name Date, which also tells the real time. */
+/**
+ * Converts a wallNow() reading to a Date. Simulated code must not reference Date, which also
+ * exposes real time.
+ */
 export function dateOf(wallMs: number): Date {
   // oxlint-disable-next-line no-restricted-globals -- this reads no clock
   return new Date(wallMs);

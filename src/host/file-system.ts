@@ -1,10 +1,10 @@
 /**
- * The synchronous file calls that storage is built on.
+ * The synchronous file operations that storage is built on.
  *
- * The real implementation wraps `node:fs`. The disk thread calls it, and so does the node's thread
- * of a member that is alone. Other threads do only if their caller has asked for that. The
- * simulator's implementation knows sectors, unsynced writes and faults. Every method throws a
- * FileError. No operation is repeated, except while too many files are open
+ * The real implementation wraps `node:fs`. It is called from the disk thread, and from the node's
+ * thread in a single-member cluster. Other threads call it only at their caller's request. The
+ * simulator's implementation models sectors, unsynced writes and faults. Every method throws
+ * FileError on failure. Operations are retried only while file descriptors are exhausted
  * (NodeFileSystemOptions).
  */
 export interface FileSystem {
@@ -13,25 +13,16 @@ export interface FileSystem {
    * and writing, and "read" for reading only.
    */
   open(path: string, mode: "create" | "write" | "read"): FileHandle;
-  /** Returns the sorted names in the directory. */
+  /** Returns the names in the directory, sorted. */
   list(directory: string): readonly string[];
   exists(path: string): boolean;
-  /** Makes the directory and all missing directories above it. */
+  /** Creates the directory and any missing parents. */
   makeDirectory(path: string): void;
-  /**
-   * Renames a file and replaces `to` if it exists. The change is durable once syncDirectory() of
-   * the directory has returned.
-   */
+  /** Renames a file, replacing `to` if it exists. Durable after syncDirectory() on its directory. */
   rename(from: string, to: string): void;
-  /**
-   * Removes a file. A missing file is not an error. The change is durable once syncDirectory() of
-   * the directory has returned.
-   */
+  /** Removes a file if it exists. Durable after syncDirectory() on its directory. */
   remove(path: string): void;
-  /**
-   * Removes a directory and everything in it. A missing directory is not an error. The change is
-   * durable once syncDirectory() of the directory above has returned.
-   */
+  /** Recursively removes a directory if it exists. Durable after syncDirectory() on its parent. */
   removeDirectory(path: string): void;
   syncDirectory(path: string): void;
 }
@@ -40,21 +31,18 @@ export interface FileSystem {
 export interface FileHandle {
   readonly path: string;
   size(): number;
-  /**
-   * Fills `into` with the bytes from `position`. Returns how many bytes there were, which are
-   * fewer only at the end of the file.
-   */
+  /** Reads into `into` from `position` and returns the byte count, which is short only at end of file. */
   read(into: Uint8Array, position: number): number;
-  /** Writes all of `bytes` at `position`, or throws. They are durable only after dataSync(). */
+  /** Writes all of `bytes` at `position`, or throws. Not durable until dataSync(). */
   write(bytes: Uint8Array, position: number): void;
   /**
-   * Shortens the file to its first `bytes` bytes. The file must have that many. Until dataSync(),
-   * a crash may bring back the rest.
+   * Truncates the file to `bytes` bytes, which must not exceed its size. A crash before dataSync()
+   * may undo the truncation.
    */
   truncate(bytes: number): void;
   /**
-   * Makes written bytes durable (fdatasync). If it fails, nothing is known about the bytes that
-   * were not synced, and it must not be called again on this handle.
+   * Makes written data durable (fdatasync). After a failure, the state of unsynced data is unknown
+   * and the call must not be retried on this handle.
    */
   dataSync(): void;
   close(): void;
@@ -62,7 +50,7 @@ export interface FileHandle {
 
 const BRAND = Symbol.for("d-engine.FileError");
 
-/** Reports a failed file call, with the error code of the operating system. */
+/** A failed file operation, with the OS error code. */
 export class FileError extends Error {
   readonly operation: string;
   readonly path: string;
@@ -79,8 +67,8 @@ export class FileError extends Error {
   }
 
   /**
-   * Tells whether an error is a FileError. This also works if it comes from another copy of the
-   * package: a user's own record store loads one copy, and the disk thread has another.
+   * Returns whether an error is a FileError, even from another copy of the package. A custom record
+   * store loads one copy and the disk thread has another.
    */
   static is(error: unknown): error is FileError {
     return typeof error === "object" && error !== null && BRAND in error;

@@ -4,7 +4,7 @@ import { test } from "node:test";
 import { Worker } from "node:worker_threads";
 import { createNodeClock, monotonicOrigin } from "./node-clock.ts";
 
-test("the monotonic clock never goes back and resolves fractions of a millisecond", () => {
+test("the monotonic clock never goes back and has sub-millisecond resolution", () => {
   const clock = createNodeClock();
   let last = clock.now();
   let fractions = 0;
@@ -46,7 +46,7 @@ test(
   },
 );
 
-test("every process of a machine has the same name for the origin of the monotonic clock", () => {
+test("all processes on a machine report the same origin for the monotonic clock", () => {
   const module = new URL("./node-clock.js", import.meta.url).href;
   const source = `import { monotonicOrigin } from ${JSON.stringify(module)}; process.stdout.write(monotonicOrigin());`;
   const { stdout } = spawnSync(process.execPath, ["--input-type=module", "-e", source], { encoding: "utf8" });
@@ -54,7 +54,7 @@ test("every process of a machine has the same name for the origin of the monoton
   assert.equal(stdout, monotonicOrigin());
 });
 
-test("a timer runs once and never before its time", async () => {
+test("a timer fires once and never early", async () => {
   const clock = createNodeClock();
   for (const delayMs of [0, 0.3, 1, 2.7, 5]) {
     const start = clock.now();
@@ -70,7 +70,7 @@ test("a timer runs once and never before its time", async () => {
   }
 });
 
-test("a cancelled timer does not run, and cancelling again or afterwards does nothing", async () => {
+test("a canceled timer does not fire, and canceling again or after it fires is a no-op", async () => {
   const clock = createNodeClock();
   let cancelledRan = false;
   const cancelled = clock.setTimer(1, () => {
@@ -87,7 +87,7 @@ test("a cancelled timer does not run, and cancelling again or afterwards does no
   assert.equal(cancelledRan, false);
 });
 
-test("a wait that is too long for a timer of Node.js does not end at once", async () => {
+test("a delay that overflows a Node.js timer does not fire immediately", async () => {
   const clock = createNodeClock();
   let ran = false;
   const timer = clock.setTimer(2 ** 40, () => {
@@ -98,7 +98,7 @@ test("a wait that is too long for a timer of Node.js does not end at once", asyn
   timer.cancel();
 });
 
-test("a deferred function runs after the microtasks and next ticks of this turn", async () => {
+test("a deferred function runs after the current iteration's microtasks and nextTick callbacks", async () => {
   const clock = createNodeClock();
   const order: string[] = [];
   await new Promise<void>((resolve) => {

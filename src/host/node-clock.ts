@@ -1,35 +1,29 @@
 /**
- * The clock of the machine: `process.hrtime`, `Date.now` and the timers of the event loop.
- * `process.hrtime` has the same origin in all threads and takes about 50 ns. `performance.now` is
- * not suitable, because each thread counts from its own start.
+ * The real clock, built on `process.hrtime`, `Date.now` and event-loop timers. `process.hrtime` has
+ * the same origin in all threads and takes about 50 ns. `performance.now` is unsuitable because its
+ * origin is per thread.
  */
 import { readFileSync } from "node:fs";
 import { hostname, uptime } from "node:os";
 import { TIMER_MS_MAX, type Clock, type Timer } from "./clock.ts";
 
-/** The time since the start of the machine is read at least this often. */
+/** Maximum interval between reads of the system uptime. */
 const LOOK_UP_MS = 1_000;
-/**
- * The time since the start is also read when the wall clock has moved by this much against the monotonic clock.
- */
+/** Uptime is also reread when the wall clock shifts this much relative to the monotonic clock. */
 const MOVED_MS = 5;
-/**
- * The operating system gives the time since the start in hundredths of a second, so a smaller
- * difference has no meaning.
- */
+/** The OS reports uptime in hundredths of a second, so smaller differences are noise. */
 const UPTIME_STEP_MS = 20;
 
 /**
- * Makes the real clock. A timer keeps the thread's event loop running until it has run, was
- * cancelled, or unref() was called.
+ * Creates the real clock. A timer keeps the thread's event loop alive until it fires, is canceled,
+ * or unref() is called.
  */
 export function createNodeClock(): Clock {
   const sleep = new SleepTime();
   return {
     now: monotonicMs,
     wallNow: () => Date.now(),
-    // Only Linux gives the time since the start with fractions of a second and with the time of
-    // suspensions.
+    // Only Linux reports uptime with subsecond precision and including time spent suspended.
     ...(process.platform === "linux" ? { elapsedNow: () => monotonicMs() + sleep.ms() } : {}),
     setTimer: (delayMs, run) => new NodeTimer(delayMs, run),
     defer: (run) => {
@@ -44,25 +38,21 @@ function monotonicMs(): number {
 }
 
 /**
- * Returns a name, in ASCII, for the origin of the monotonic clock. An origin is one start of one
- * machine. Two processes that get the same name can compare their readings.
+ * Returns an ASCII identifier for the monotonic clock's origin, which is one boot of one machine.
+ * Processes with the same identifier can compare their readings.
  *
- * If the operating system has no name for a start, the name is made from the second in which it
- * happened on the wall clock. If the wall clock was set in between, the names differ, so that
- * readings are never compared by mistake.
+ * If the OS has no boot ID, the identifier is derived from the wall-clock second of the boot.
+ * Setting the wall clock then changes the identifier, so readings are never compared by mistake.
  */
 export function monotonicOrigin(): string {
   const start = readSystem("/proc/sys/kernel/random/boot_id").trim();
   if (start === "") return `${hostname().replace(/[^ -~]/g, "?")} ${Math.round((Date.now() - monotonicMs()) / 1_000)}`;
-  // In a container, the monotonic clock may be ahead of the machine's clock by a fixed time.
+  // In a container, the monotonic clock may have a fixed offset from the host's.
   const ahead = /monotonic\s+(-?\d+)\s+(\d+)/.exec(readSystem("/proc/self/timens_offsets"));
   return `${start} ${ahead?.[1] ?? 0} ${ahead?.[2] ?? 0}`;
 }
 
-/**
- * Reads a file of the operating system. Returns an empty text if the file does not exist or cannot
- * be read.
- */
+/** Reads a system file. Returns "" if it is missing or unreadable. */
 function readSystem(path: string): string {
   try {
     return readFileSync(path, "latin1");
@@ -72,11 +62,11 @@ function readSystem(path: string): string {
 }
 
 /**
- * Measures how long the machine was suspended since its start, on Linux. The monotonic clock
- * stands still during a suspension, and the time since the start goes on.
+ * Measures the total time that a Linux machine has been suspended since boot. During suspend,
+ * uptime advances while the monotonic clock does not.
  *
- * Reading that time takes 15 µs. So it is read once a second, and also when the wall clock has
- * moved. That means either a suspension or that somebody has set the wall clock.
+ * Reading uptime takes 15 µs, so it is read once a second and whenever the wall clock shifts, which
+ * indicates either a suspend or a clock adjustment.
  */
 class SleepTime {
   #ms = Number.NEGATIVE_INFINITY;
@@ -89,8 +79,8 @@ class SleepTime {
     if (now < this.#lookUpAt && Math.abs(wallOffset - this.#wallOffset) < MOVED_MS) return this.#ms;
     this.#lookUpAt = now + LOOK_UP_MS;
     this.#wallOffset = wallOffset;
-    // The monotonic clock is read last, so that a pause between the two readings does not count as
-    // suspension.
+    // Read the monotonic clock last, so that a pause between the two reads does not count as a
+    // suspend.
     const ms = uptime() * 1_000 - monotonicMs();
     if (ms > this.#ms + UPTIME_STEP_MS) this.#ms = ms;
     return this.#ms;
@@ -129,8 +119,8 @@ class NodeTimer implements Timer {
   }
 
   readonly #onTimeout = (): void => {
-    // The event loop counts whole milliseconds, so its timer may run up to one millisecond too
-    // early. This class must not. The timer may also have been postponed.
+    // The event loop counts whole milliseconds, so its timers can fire up to 1 ms early, which this
+    // class must not do. The timer may also have been postponed.
     const leftMs = this.#dueMs - monotonicMs();
     if (leftMs > 0) {
       this.#arm(leftMs);

@@ -9,7 +9,7 @@ const root = mkdtempSync(`${tmpdir()}/d-engine-files-`);
 after(() => rmSync(root, { recursive: true, force: true }));
 const files = createNodeFileSystem();
 
-test("a file is written, synced, read in part, and read short at its end", () => {
+test("a file can be written, synced and partially read, with a short read at its end", () => {
   const file = files.open(`${root}/a`, "create");
   file.write(Buffer.from("0123456789"), 0);
   file.write(Buffer.from("xyz"), 8);
@@ -24,7 +24,7 @@ test("a file is written, synced, read in part, and read short at its end", () =>
   file.close();
 });
 
-test("a directory is made with those above it, and its files can be listed, renamed and removed", () => {
+test("a directory is created with its parents, and its files can be listed, renamed and removed", () => {
   const directory = `${root}/x/y/z`;
   files.makeDirectory(directory);
   files.makeDirectory(directory);
@@ -37,7 +37,7 @@ test("a directory is made with those above it, and its files can be listed, rena
   assert.equal(files.exists(`${directory}/b`), true);
 });
 
-test("every failure is a FileError with the error code of the system", () => {
+test("every failure is a FileError with the system error code", () => {
   const failures: readonly [errno: string, run: () => void][] = [
     ["ENOENT", () => files.open(`${root}/none`, "read")],
     ["ENOENT", () => files.open(`${root}/none`, "write")],
@@ -62,7 +62,7 @@ test("all calls also work without syncing", () => {
   file.close();
 });
 
-test("a FileError of another copy of the package is known too", async () => {
+test("a FileError from another copy of the package is recognized", async () => {
   const copy = (await import(`${new URL("./file-system.js", import.meta.url).href}?copy`)) as {
     readonly FileError: typeof FileError;
   };

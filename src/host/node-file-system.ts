@@ -1,7 +1,7 @@
 /**
- * The real FileSystem. It uses synchronous calls of `node:fs`, which do not use libuv's thread
- * pool. The disk thread calls it, and so does the node's thread of a member that is alone. Other
- * threads do only if their caller has asked for that.
+ * The real FileSystem, built on synchronous `node:fs` calls, which bypass libuv's thread pool. It
+ * is called from the disk thread, and from the node's thread in a single-member cluster. Other
+ * threads call it only at their caller's request.
  */
 import {
   closeSync,
@@ -23,28 +23,27 @@ import {
 import { dirname, resolve } from "node:path";
 import { FileError, type FileHandle, type FileSystem } from "./file-system.ts";
 
-/** The options of the real FileSystem. */
 export interface NodeFileSystemOptions {
   /**
-   * If it is false, nothing is synced, and acknowledged writes may be lost when the machine stops.
+   * If false, nothing is synced and acknowledged writes may be lost if the machine crashes.
    * Default: true.
    */
   readonly sync?: boolean;
   /**
-   * How long an operation is repeated, in milliseconds, while the process or the system has too
-   * many files open. The calling thread is blocked in the meantime. Default: 0.
+   * How long to retry an operation, in milliseconds, while the process or system is out of file
+   * descriptors. Blocks the calling thread. Default: 0.
    */
   readonly patienceMs?: number;
 }
 
-/** Makes the real FileSystem. */
+/** Creates the real FileSystem. */
 export function createNodeFileSystem(options: NodeFileSystemOptions = {}): FileSystem {
   return new NodeFileSystem(options.sync ?? true, options.patienceMs ?? 0);
 }
 
-/** The pause before an operation is repeated. */
+/** Delay between retries. */
 const RETRY_MS = 20;
-/** Nobody ever notifies this array, so waiting for it is a way to sleep. */
+/** Never notified, so waiting on it is a synchronous sleep. */
 const bell = new Int32Array(new SharedArrayBuffer(4));
 
 const FLAGS = { create: "wx+", write: "r+", read: "r" } as const;
@@ -59,8 +58,8 @@ class NodeFileSystem implements FileSystem {
   }
 
   /**
-   * Runs an operation that needs a file descriptor, and repeats it if there is none. Other code
-   * has used them up, and usually frees some soon.
+   * Runs an operation that needs a file descriptor, retrying while none is available. Whatever
+   * exhausted them usually releases some soon.
    */
   #patiently<T>(act: () => T): T {
     for (let waitedMs = 0; ; waitedMs += RETRY_MS) {
@@ -98,8 +97,8 @@ class NodeFileSystem implements FileSystem {
   makeDirectory(path: string): void {
     const missing: string[] = [];
     try {
-      // The directories are made one by one, because the option `recursive` of Node.js does not end
-      // on every system's paths.
+      // Create the directories one at a time, because Node.js's `recursive` option never returns
+      // for some paths on some systems.
       const wanted = resolve(path);
       for (let at = wanted; !existsSync(at); at = dirname(at)) missing.push(at);
       for (const directory of missing.toReversed()) makeOne(directory);
@@ -107,7 +106,7 @@ class NodeFileSystem implements FileSystem {
     } catch (error) {
       throw fileError("makeDirectory", path, error);
     }
-    // A new directory is an entry in the one above it. That entry must reach the disk too.
+    // The new directory's entry in its parent must be durable too.
     for (const made of missing) this.syncDirectory(dirname(made));
   }
 
@@ -136,7 +135,7 @@ class NodeFileSystem implements FileSystem {
   }
 
   syncDirectory(path: string): void {
-    // Windows cannot open a directory. NTFS journals the entries of directories by itself.
+    // Windows cannot open a directory, and NTFS journals directory entries automatically.
     if (!this.#sync || process.platform === "win32") return;
     try {
       const descriptor = this.#patiently(() => openSync(path, "r"));
@@ -224,7 +223,7 @@ class NodeFileHandle implements FileHandle {
   }
 }
 
-/** Makes one directory. Another process may have made it in the meantime. */
+/** Creates one directory, tolerating a race with another process that creates it. */
 function makeOne(directory: string): void {
   try {
     mkdirSync(directory, { mode: 0o700 });

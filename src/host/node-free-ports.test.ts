@@ -4,7 +4,7 @@ import { createServer } from "node:net";
 import { test } from "node:test";
 import { freePorts } from "./node-free-ports.ts";
 
-void test("free ports can be listened on, all at once, and are others each time", async (context) => {
+void test("free ports can all be bound simultaneously and differ each time", async (context) => {
   const ports = [...(await freePorts(10)), ...(await freePorts(10))];
   assert.equal(new Set(ports).size, 20);
   for (const port of ports) {

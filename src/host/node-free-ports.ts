@@ -1,21 +1,21 @@
 /**
- * Ports for those that must know theirs before they listen, such as the members of a cluster on
- * one machine, who are told each other's.
+ * Picks free ports for servers that must know their port before listening, such as the members of a
+ * local cluster, which are configured with each other's addresses.
  */
 import { randomInt } from "node:crypto";
 import { createServer } from "node:net";
 import process from "node:process";
 
 /**
- * The range ends below the ports that systems give to connections, so that no connection has a
- * port by the time when it is used. The test runner gives each concurrent file its own range, because
- * a port that one has chosen looks free to the others until it listens.
+ * The range ends below the ephemeral ports, so that no outgoing connection takes a port before it
+ * is used. The test runner gives each concurrent file its own range, because a chosen port looks
+ * free to the others until it is bound.
  */
 // oxlint-disable-next-line node/no-process-env -- see above
 const [FIRST_PORT = 10_000, LAST_PORT = 32_000] = process.env["D_ENGINE_TEST_PORTS"]?.split("-").map(Number) ?? [];
 const TRIES_MAX = 1_000;
 
-/** Remembers the ports that freePorts() has returned, so that none is returned twice. */
+/** Ports already returned by freePorts(), so that none is returned twice. */
 const given = new Set<number>();
 
 /** Returns whether this process can listen on the port at 127.0.0.1. */
@@ -27,7 +27,7 @@ export function isPortFree(port: number): Promise<boolean> {
   });
 }
 
-/** Ports on which nobody listens, others each time. */
+/** Returns free ports, different ones on each call. */
 export async function freePorts(count: number): Promise<readonly number[]> {
   const ports: number[] = [];
   for (let tries = 0; ports.length < count; tries++) {
@@ -41,7 +41,7 @@ export async function freePorts(count: number): Promise<readonly number[]> {
   return ports;
 }
 
-/** The founding list of members on this machine: each name with an address that is free. */
+/** Returns a bootstrap list for a local cluster, mapping each name to a free address. */
 export async function freeAddresses(names: readonly string[]): Promise<Readonly<Record<string, string>>> {
   const ports = await freePorts(names.length);
   return Object.fromEntries(names.map((name, i) => [name, `127.0.0.1:${ports[i]}`]));

@@ -1,11 +1,11 @@
-/** Reads the machine's hosts file. The call is synchronous, so it needs no thread of libuv's pool. */
+/** Reads the hosts file synchronously, so that no thread of libuv's pool is needed. */
 import { readFileSync } from "node:fs";
 
-/** Returns the text of the file, which is empty if it cannot be read. */
+/** Returns the file's contents, or "" if it is unreadable. */
 export function readHostsFile(): string {
   try {
     return readFileSync(process.platform === "win32" ? "C:\\Windows\\System32\\drivers\\etc\\hosts" : "/etc/hosts", "utf8");
   } catch {
-    return ""; // Names are asked of the name servers alone.
+    return ""; // Fall back to DNS alone.
   }
 }

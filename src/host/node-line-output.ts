@@ -1,48 +1,48 @@
 /**
- * Appends lines to a file or to standard output, and never makes its caller wait. Lines that cannot
- * be written yet are kept and tried again. The caller bounds how many there are.
+ * Appends lines to a file or stdout without ever blocking the caller. Lines that cannot be written
+ * yet are buffered and retried. The caller must bound their number.
  *
- * One write is under way at a time, in libuv's pool. So a disk that hangs holds one thread of that
- * pool, and no thread that serves. A pipe that nobody reads holds none.
+ * At most one write is in flight, in libuv's pool, so a hung disk ties up one pool thread and no
+ * serving thread. An unread pipe ties up none.
  *
- * A regular file is opened anew for each write. So it can be moved, emptied or deleted at any time,
- * and needs no signal.
+ * A regular file is reopened for each write, so it can be rotated, truncated or deleted at any time
+ * without a signal.
  */
 import { close, closeSync, constants, fstat, open, openSync, statSync, write } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
-/** The place that means standard output. */
+/** The destination that denotes stdout. */
 export const STANDARD_OUTPUT = "stdout";
 
 const FLAGS = constants.O_WRONLY | constants.O_APPEND | constants.O_CREAT | (constants.O_NONBLOCK ?? 0);
-/** Only the owner may read a new file. */
+/** New files are readable only by their owner. */
 const MODE = 0o600;
-/** The pause before the next try, for a full pipe and after an error. */
+/** Retry delays for a full pipe and after an error. */
 const FULL_PIPE_MS = 10;
 const FAILED_MS = 500;
-/** The errors of a full disk. The path is right, and they may go away. */
+/** Disk-full errors, which may be transient and do not mean that the path is wrong. */
 const PASSING: ReadonlySet<string | undefined> = new Set(["ENOSPC", "EDQUOT"]);
 const NEWLINE = 10;
 
-/** An output reports to its owner through this listener. */
+/** Callbacks from an output to its owner. */
 export interface LineOutputListener {
-  /** This many of the bytes that were added are written now. */
+  /** This many of the added bytes have been written. */
   onWritten(bytes: number): void;
-  /** A write has failed. It is tried again. */
+  /** A write failed and will be retried. */
   onFailure(error: unknown): void;
 }
 
-/** One file, pipe or standard output. */
+/** One file, pipe or stdout. */
 export class LineOutput {
   readonly #place: string;
   readonly #listener: LineOutputListener;
-  /** The lines that are being written, and those that were added since. */
+  /** The lines being written, and those added since. */
   #writing: Buffer = Buffer.alloc(0);
   #added: string[] = [];
-  /** How many bytes of the first line of `#writing` are written. */
+  /** Bytes of the first line of `#writing` already written. */
   #begun = 0;
-  /** The output may end within a line. The next line must not be joined to it. */
+  /** The output may end in a partial line, to which the next line must not be appended. */
   #isTorn = false;
   #file: { readonly descriptor: number; readonly isRegular: boolean } | undefined;
   #running: Promise<void> | undefined;
@@ -55,20 +55,20 @@ export class LineOutput {
     if (place === STANDARD_OUTPUT) void process.stdout;
   }
 
-  /** Adds whole lines, each with its newline. */
+  /** Queues complete, newline-terminated lines. */
   add(lines: string): void {
     if (this.#isClosed) return;
     this.#added.push(lines);
     this.#running ??= this.#run();
   }
 
-  /** Waits up to `timeoutMs` for the lines to be written. Resolves with the number of the others. */
+  /** Waits up to `timeoutMs` for the lines to be flushed. Resolves to the number left unwritten. */
   async close(timeoutMs: number): Promise<number> {
     const over = new AbortController();
     await Promise.race([this.#running, sleep(timeoutMs, undefined, { signal: over.signal }).catch(() => {})]);
     over.abort();
     this.#isClosed = true;
-    // A write that is under way still uses the descriptor, and closes it at its end.
+    // An in-flight write still uses the descriptor, and closes it when done.
     if (this.#running === undefined) this.#closeFile();
     return [this.#writing.toString(), ...this.#added].join("").split("\n").length - 1;
   }
@@ -97,7 +97,7 @@ export class LineOutput {
 
   #pauseAfter(error: unknown): Promise<void> {
     if (codeOf(error) === "EAGAIN") return sleep(FULL_PIPE_MS, undefined, { ref: false });
-    // The next try may reach another file. So a line that was cut off is written again as a whole.
+    // The retry may go to a different file, so rewrite a torn line in full.
     this.#isTorn ||= this.#begun > 0;
     this.#begun = 0;
     this.#closeFile();
@@ -120,11 +120,11 @@ export class LineOutput {
   }
 }
 
-/** Makes the file. Throws the system's error for a place that cannot be written. */
+/** Creates the file. Throws the system error if the destination is not writable. */
 export function checkLinePlace(path: string): void {
   if (path === STANDARD_OUTPUT) return;
   try {
-    // The reader of a pipe would take the closing for the end.
+    // A pipe's reader would see the close as end of file.
     if (statSync(path, { throwIfNoEntry: false })?.isFIFO() !== true) closeSync(openSync(path, FLAGS, MODE));
   } catch (error) {
     if (!PASSING.has(codeOf(error))) throw error;

@@ -1,7 +1,4 @@
-/**
- * Tests what wildcards, localhost and sockets in the file system stand for, and that no server is
- * left open after a failure.
- */
+/** Tests listening on wildcards, localhost and Unix sockets, and that a failure leaves no server open. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -34,32 +31,28 @@ async function isReached(host: string, port: number): Promise<boolean> {
 }
 
 for (const host of ["0.0.0.0", "::", "localhost"]) {
-  test(`${host} is reached by IPv4 and by IPv6, at one port`, { skip: NO_IPV6 }, async (t) => {
+  test(`${host} is reachable over IPv4 and IPv6 on one port`, { skip: NO_IPV6 }, async (t) => {
     const { port } = await listening(t, { host, port: 0 });
     assert.deepEqual([await isReached("127.0.0.1", port), await isReached("::1", port)], [true, true]);
   });
 }
 
-test("a server at one address cannot be reached at another", { skip: NO_IPV6 }, async (t) => {
+test("a server bound to one address is unreachable at another", { skip: NO_IPV6 }, async (t) => {
   const { port } = await listening(t, { host: "127.0.0.1", port: 0 });
   assert.deepEqual([await isReached("127.0.0.1", port), await isReached("::1", port)], [true, false]);
 });
 
-test(
-  "a port that is in use at one of two addresses is refused, and the other address is closed again",
-  { skip: NO_IPV6 },
-  async (t) => {
-    const { port } = await listening(t, { host: "::1", port: 0 });
-    await assert.rejects(listenAt(createServer, { host: "localhost", port }), { code: "EADDRINUSE" });
-    assert.equal(await isReached("127.0.0.1", port), false);
-  },
-);
+test("a port in use on one of two addresses is rejected, and the other address is released", { skip: NO_IPV6 }, async (t) => {
+  const { port } = await listening(t, { host: "::1", port: 0 });
+  await assert.rejects(listenAt(createServer, { host: "localhost", port }), { code: "EADDRINUSE" });
+  assert.equal(await isReached("127.0.0.1", port), false);
+});
 
-test("an address of another machine is refused", async () => {
+test("a non-local address is rejected", async () => {
   await assert.rejects(listenAt(createServer, { host: "192.0.2.1", port: 0 }), { code: "EADDRNOTAVAIL" });
 });
 
-test("a socket without a listener is replaced, but not one with a listener and not a file", async (t) => {
+test("a stale socket is replaced, but a live socket or a regular file is not", async (t) => {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-listening-"));
   t.after(() => rmSync(directory, { recursive: true, force: true }));
   const served = { path: path.join(directory, "served") };

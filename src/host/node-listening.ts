@@ -1,10 +1,8 @@
 /**
- * Opens listeners. The same rules apply to clients, metrics and other members.
+ * Opens listeners, with the same rules for clients, metrics and peers:
  *
- * * 0.0.0.0 and [::] mean every address of this machine, both IPv4 and IPv6, as in programs
- *   written in Go.
- * * localhost means both 127.0.0.1 and ::1, because a client that is given "localhost" may use
- *   either.
+ * * 0.0.0.0 and [::] mean all local addresses, both IPv4 and IPv6, as in Go.
+ * * localhost means both 127.0.0.1 and ::1, because a client given "localhost" may use either.
  * * Any other name means one of its addresses.
  */
 import { lookup } from "node:dns/promises";
@@ -16,37 +14,32 @@ import { invalidArgument } from "../errors.ts";
 import { isWildcard, type Address } from "./address.ts";
 
 /**
- * How many ports are tried if the caller accepts any port. A port that is free at one address may
- * be in use at the other.
+ * Number of ports to try when any port will do. A port that is free on one address may be in use on
+ * the other.
  */
 const PORTS_TRIED_MAX = 20;
-/**
- * The error codes for an address that this machine does not have, or for a machine without IPv6.
- */
+/** Error codes for an address that is not local, or for a host without IPv6. */
 const ABSENT: ReadonlySet<string | undefined> = new Set(["EADDRNOTAVAIL", "EAFNOSUPPORT"]);
 
-/** The servers that listen at one place. */
+/** The servers listening on one endpoint. */
 export interface Listening<S extends Server> {
   readonly servers: readonly S[];
-  /**
-   * The port that was asked for or that the system has chosen. It is 0 for a socket in the file
-   * system.
-   */
+  /** The requested or OS-assigned port, or 0 for a Unix socket. */
   readonly port: number;
 }
 
-/** Says who else may listen at the same port. */
+/** Controls port sharing. */
 export interface SharingOptions {
-  /** If true, other processes of node:cluster do not share the port. */
+  /** If true, the port is not shared with other node:cluster processes. */
   readonly exclusive?: boolean;
-  /** If true, other threads and other processes may listen at the same port. */
+  /** If true, other threads and processes may listen on the same port. */
   readonly reusePort?: boolean;
 }
 
 /**
- * Listens at an address, with one server for each address that its host stands for, or at a socket
- * in the file system. If it fails, no server listens. It rejects with the error of the operating
- * system, or with INVALID_ARGUMENT if Node.js does not allow this process to listen.
+ * Listens on a Unix socket, or on an address with one server per IP address that its host denotes.
+ * On failure no server is left listening, and it rejects with the OS error, or with
+ * INVALID_ARGUMENT if Node.js denies this process permission to listen.
  */
 export async function listenAt<S extends Server>(
   create: () => S,
@@ -73,20 +66,16 @@ export async function listenAt<S extends Server>(
 
 interface Hosts {
   readonly addresses: readonly string[];
-  /**
-   * If true, the server listens at each of the addresses, else at the first one that this machine
-   * has.
-   */
+  /** If true, listen on every address. Otherwise listen on the first one that is local. */
   readonly all: boolean;
 }
 
 async function hostsOf(host: string): Promise<Hosts> {
-  // A server at "::" accepts IPv4 connections too. 0.0.0.0 is needed only on machines without
-  // IPv6.
+  // A server on "::" also accepts IPv4, so 0.0.0.0 is needed only on hosts without IPv6.
   if (isWildcard(host)) return { addresses: ["::", "0.0.0.0"], all: false };
   if (host === "localhost") return { addresses: ["127.0.0.1", "::1"], all: true };
   if (isIP(host) !== 0) return { addresses: [host], all: true };
-  // An IPv4 address is preferred if the name has one, as in Go.
+  // Prefer an IPv4 address, as Go does.
   const [found] = (await lookup(host, { all: true })).toSorted((one, other) => one.family - other.family);
   return { addresses: [found?.address ?? host], all: true };
 }
@@ -119,12 +108,12 @@ async function listenOnce<S extends Server>(
 }
 
 /**
- * Resolves when the server listens. Later errors, for example when no file descriptors are left,
- * do not end anything.
+ * Resolves once the server is listening. Later errors, such as running out of file descriptors, are
+ * not fatal.
  */
 function listen(server: Server, options: ListenOptions & SharingOptions): Promise<void> {
   return new Promise((resolve, reject) => {
-    // Without this check, Node.js would throw an error that only the process itself could catch.
+    // Otherwise Node.js would throw an error that only a process-level handler could catch.
     if (isForbidden()) throw invalidArgument("listen", "this process may not use the network: start Node.js with --allow-net");
     server.once("error", reject);
     server.listen(options, () => {
@@ -136,8 +125,8 @@ function listen(server: Server, options: ListenOptions & SharingOptions): Promis
 }
 
 /**
- * Tells whether Node.js runs with --permission and without the permission to use the network,
- * which exists since version 25.
+ * Returns whether Node.js is running with --permission but without the network permission, which
+ * was added in version 25.
  */
 function isForbidden(): boolean {
   return (
@@ -147,8 +136,8 @@ function isForbidden(): boolean {
 }
 
 /**
- * Removes the socket file of a server that ended without removing it. A socket at which somebody
- * listens stays, and so does a file that is not a socket.
+ * Removes a stale socket file left behind by a dead server. Live sockets and other file types are
+ * left alone.
  */
 async function clearStale(path: string): Promise<void> {
   if (process.platform === "win32" || lstatSync(path, { throwIfNoEntry: false })?.isSocket() !== true) return;

@@ -6,7 +6,7 @@ import { usableMemory } from "./node-memory.ts";
 
 const MIB = 2 ** 20;
 
-test("the usable memory is less than that of the machine, and less than the heap may have", () => {
+test("usable memory is limited by both the machine's memory and the heap limit", () => {
   assert.ok(usableMemory() > 16 * MIB && usableMemory() <= totalmem());
   const module = new URL("node-memory.js", import.meta.url).href;
   const script = `import { usableMemory } from ${JSON.stringify(module)}; console.log(usableMemory());`;

@@ -1,15 +1,15 @@
-/** The two things that locks and jobs need of the application's process. */
+/** The two facilities that locks and jobs need from the application's process. */
 import { hostname } from "node:os";
 
 let name: string | undefined;
 
-/** Returns "HOST/PID", by which people can find this process. */
+/** Returns "HOST/PID", which lets an operator locate this process. */
 export function processName(): string {
   name ??= `${hostname()}/${process.pid}`;
   return name;
 }
 
-/** Node.js prints the warning, and gives it to the listeners of the process's event "warning". */
+/** Node.js prints the warning and emits it as the process's "warning" event. */
 export function emitProcessWarning(warning: Error): void {
   process.emitWarning(warning);
 }

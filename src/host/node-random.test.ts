@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { createNodeRandom } from "./node-random.ts";
 import { randomId } from "./random.ts";
 
-test("words are whole numbers below 2^32, spread over the range", () => {
+test("words are integers spread across the range below 2^32", () => {
   const random = createNodeRandom();
   let ones = 0;
   const words = 4096;
@@ -12,12 +12,11 @@ test("words are whole numbers below 2^32, spread over the range", () => {
     assert.ok(Number.isInteger(word) && word >= 0 && word < 2 ** 32);
     for (let bit = word; bit !== 0; bit &= bit - 1) ones += 1;
   }
-  // These are 131,072 fair bits. The test allows 60 standard deviations, so it fails only if the
-  // source is broken.
+  // 131,072 fair bits. The tolerance is 60 standard deviations, so only a broken source fails.
   assert.ok(Math.abs(ones - words * 16) < 60 * 181, `${ones} of ${words * 32} bits are set`);
 });
 
-test("ids are 16 hex digits and do not repeat across refills and sources", () => {
+test("IDs are 16 hex digits and do not repeat across refills or sources", () => {
   const sources = [createNodeRandom(), createNodeRandom()];
   const seen = new Set<string>();
   for (let i = 0; i < 1000; i += 1) {

@@ -1,6 +1,6 @@
 /**
- * Random numbers from the operating system, fetched a kilobyte at a time. The call is synchronous
- * and does not use libuv's thread pool.
+ * Random numbers from the OS, fetched a kilobyte at a time. The call is synchronous and bypasses
+ * libuv's thread pool.
  */
 import { randomFillSync } from "node:crypto";
 import type { Random } from "./random.ts";
@@ -8,8 +8,8 @@ import type { Random } from "./random.ts";
 const WORDS = 256;
 
 /**
- * Makes a source that is good enough for ids and secrets. Each source has its own buffer, so every
- * thread needs its own.
+ * Creates a source suitable for IDs and secrets. Each source has a private buffer, so every thread
+ * needs its own.
  */
 export function createNodeRandom(): Random {
   const words = new Uint32Array(WORDS);
@@ -21,7 +21,7 @@ export function createNodeRandom(): Random {
         next = 0;
       }
       const word = words[next] as number;
-      // The word may have become part of a secret id, so it is erased here.
+      // Erase the word, since it may become part of a secret ID.
       words[next] = 0;
       next += 1;
       return word;

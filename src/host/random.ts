@@ -1,7 +1,4 @@
-/**
- * Randomness, as a node sees it. It comes from a seed in the simulator, and from the operating
- * system otherwise.
- */
+/** A node's source of randomness: seeded in the simulator, and from the OS otherwise. */
 import { hexOfWords } from "../core/bytes.ts";
 
 export interface Random {
@@ -9,7 +6,7 @@ export interface Random {
   uint32(): number;
 }
 
-/** Makes an id of 64 random bits, as 16 lower-case hex digits. The id is never zero. */
+/** Returns a random, nonzero 64-bit ID as 16 lower-case hex digits. */
 export function randomId(random: Random): string {
   for (;;) {
     const id = hexOfWords(random.uint32(), random.uint32());
@@ -17,7 +14,7 @@ export function randomId(random: Random): string {
   }
 }
 
-/** Makes a positive id of 63 random bits, as etcd's clients expect of a lease. */
+/** Returns a random, positive 63-bit ID, as etcd clients expect for a lease. */
 export function randomLeaseId(random: Random): string {
   for (;;) {
     const id = hexOfWords(random.uint32() & 0x7fff_ffff, random.uint32());

@@ -4,7 +4,7 @@ import { RareLines } from "./rare-lines.ts";
 
 const MINUTE = 60_000;
 
-test("the same fault has one line in ten minutes, which counts the others", () => {
+test("a repeated fault logs one line per ten minutes, with a count of the others", () => {
   const lines = new RareLines();
   assert.equal(lines.due("a", 0), 1);
   for (let i = 1; i < 10; i++) assert.equal(lines.due("a", i * MINUTE), 0);
@@ -13,7 +13,7 @@ test("the same fault has one line in ten minutes, which counts the others", () =
   assert.equal(lines.due("a", 20 * MINUTE), 1);
 });
 
-test("different faults have a bounded number of lines in any ten minutes", () => {
+test("distinct faults log a bounded number of lines in any ten minutes", () => {
   const lines = new RareLines();
   const times: number[] = [];
   for (let i = 0; i < 100_000; i++) {

@@ -1,7 +1,7 @@
 /**
- * Bounds how often a fault is written to the log if clients or other members can cause it again and
- * again. The same fault has one line in ten minutes, which says how often it has happened since the
- * line before. All together have 32 lines in ten minutes.
+ * Rate-limits log messages for faults that clients or peers can trigger repeatedly. Each distinct
+ * fault is logged at most once per ten minutes, with a count since its previous message. The
+ * overall limit is 32 messages per ten minutes.
  */
 
 const PAUSE_MS = 600_000;
@@ -9,18 +9,18 @@ const LINES_MAX = 32;
 
 interface Line {
   toldAt: number;
-  /** How often the fault has happened since then. */
+  /** Occurrences suppressed since then. */
   more: number;
 }
 
-/** Each place that writes such lines has one. */
+/** One instance per logging site. */
 export class RareLines {
-  /** The lines by what they say, the one that was written first comes first. */
+  /** Keyed by message, least recently logged first. */
   readonly #lines = new Map<string, Line>();
 
   /**
-   * Returns how often the fault has happened since its last line, or 0 if it must not have a line
-   * now. `now` is in milliseconds and never goes back.
+   * Returns the number of occurrences since the fault was last logged, or 0 if it must be
+   * suppressed now. `now` is monotonic, in milliseconds.
    */
   due(fault: string, now: number): number {
     const known = this.#lines.get(fault);

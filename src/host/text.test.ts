@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { decodeJson, decodeText, encodeJson, encodeText } from "./text.ts";
 
-test("text and JSON are decoded unchanged, and bytes that are neither give undefined", () => {
+test("text and JSON are decoded unchanged, and invalid bytes yield undefined", () => {
   for (const text of ["", "ä\u0000\u{1f600}", "\ufeffbehind a mark"]) assert.equal(decodeText(encodeText(text)), text);
   assert.equal(decodeText(Uint8Array.of(0xc3)), undefined);
   assert.deepEqual(decodeJson(encodeJson({ a: ["ä"] })), { a: ["ä"] });

@@ -1,4 +1,4 @@
-/** Text and JSON as bytes. Bytes that are not UTF-8 never become text with other characters. */
+/** Encodes and decodes text and JSON. Invalid UTF-8 is rejected, never decoded lossily. */
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -7,7 +7,7 @@ export function encodeText(text: string): Uint8Array<ArrayBuffer> {
   return encoder.encode(text);
 }
 
-/** Returns undefined if the bytes are not UTF-8. */
+/** Returns undefined for invalid UTF-8. */
 export function decodeText(bytes: Uint8Array): string | undefined {
   try {
     return decoder.decode(bytes);
@@ -20,7 +20,7 @@ export function encodeJson(value: object): Uint8Array<ArrayBuffer> {
   return encoder.encode(JSON.stringify(value));
 }
 
-/** Returns undefined if the bytes are not the JSON of an object or an array. */
+/** Returns undefined unless the bytes are a JSON object or array. */
 export function decodeJson(bytes: Uint8Array): object | undefined {
   try {
     const value: unknown = JSON.parse(decoder.decode(bytes));

@@ -1,17 +1,17 @@
 /**
- * The errors for callers of a node that ends or that can serve nothing, and the time that its state
- * has to close.
+ * Errors for the callers of a node that is stopping or cannot serve, and the timeout for closing
+ * its state.
  */
 import { EngineError } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
 import type { ReplicatedState } from "./context/replicated-state.ts";
 
-/** The time that a user's state machine has to close. */
+/** Time allowed for a custom state machine to close. */
 const STATE_CLOSE_MS_MAX = 2_000;
 
 /**
- * Returns the error for a call that cannot be answered any more. `failure` is the reason why the
- * node has failed, or undefined if it was closed.
+ * Returns the error for a call that can no longer be served. `failure` is why the node failed, or
+ * undefined if it was closed.
  */
 export function endError(failure: EngineError | undefined, mayHaveApplied: boolean): EngineError {
   if (EngineError.is(failure, "UNAVAILABLE") && failure.details.reason === "removed") return removedError(mayHaveApplied);
@@ -37,15 +37,15 @@ export function removedError(mayHaveApplied = false): EngineError {
   );
 }
 
-/** Returns the error of a member whose data differ from those of the majority. */
+/** Returns the error for a member whose data has diverged from the majority's. */
 export function wrongDataError(mayHaveApplied: boolean): EngineError {
   const message = "the data of this member differ from those of the majority: use another member, and repair this one";
   return new EngineError("UNAVAILABLE", message, { reason: "corrupt" }, { mayHaveApplied });
 }
 
 /**
- * Closes the state. A user's state machine may take some time, but not for ever. Nobody is left to
- * hear of its errors.
+ * Closes the state, giving a custom state machine a bounded time. Errors are ignored because there
+ * is no caller left to report them to.
  */
 export function closeWithin(state: ReplicatedState, clock: Clock): Promise<void> {
   return new Promise((resolve) => {

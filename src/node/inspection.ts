@@ -1,4 +1,4 @@
-/** Describes how a node stands, for everybody who asks. All values are read at that moment. */
+/** Builds a point-in-time inspection of a node. */
 import type { CertificateStatus, FeatureLevelState, LimitInspection, NodeInspection } from "./context/boundary.ts";
 import type { NodeContext } from "./context/node-context.ts";
 import type { StatusReport } from "./state-reports.ts";
@@ -7,7 +7,7 @@ import type { Quota } from "./stored/quota.ts";
 import type { Call } from "./context/call-table.ts";
 import type { KvMachine } from "../core/kv/machine/machine.ts";
 
-/** This needs no leader and no majority. Before the founding of its cluster all numbers are 0. */
+/** Needs neither a leader nor a quorum. All numbers are 0 before the cluster is bootstrapped. */
 export function inspect(
   { raft, state, options, storage, transport }: NodeContext,
   parts: {

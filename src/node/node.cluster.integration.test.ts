@@ -15,12 +15,12 @@ import { ELSEWHERE_TLS, MEMBER_TLS } from "../transport/test/certificates.ts";
 import { decodeIdentity, encodeIdentity } from "./members/identity.ts";
 import { LocalCluster } from "./test/local-cluster.ts";
 
-/** Which of the two codes a call gets depends on how long its node has been without a majority. */
+/** The code that a call gets depends on how long its node has been without a quorum. */
 const NO_MAJORITY = { code: /^(TIMEOUT|UNAVAILABLE)$/, message: /no (leader|majority)/ };
 
 const names = ["n1", "n2", "n3"];
 
-test("three members found a cluster, and each serves every call", async () => {
+test("three members bootstrap a cluster, and each serves every call", async () => {
   const cluster = await LocalCluster.create(names);
   try {
     const engines = await cluster.openAll();
@@ -45,7 +45,7 @@ test("three members found a cluster, and each serves every call", async () => {
   }
 });
 
-test("a follower keeps every promise of a client", async () => {
+test("a follower passes the client suite", async () => {
   const cluster = await LocalCluster.create(names);
   try {
     const engines = await cluster.openAll();
@@ -62,7 +62,7 @@ test("a follower keeps every promise of a client", async () => {
   }
 });
 
-test("writes go on when the leader changes, and each is applied once", async () => {
+test("writes continue across a leader change, and each is applied once", async () => {
   const cluster = await LocalCluster.create(names);
   try {
     const engines = await cluster.openAll();
@@ -100,7 +100,7 @@ test("writes go on when the leader changes, and each is applied once", async () 
   }
 });
 
-test("a member that was away catches up from a snapshot, and its watches learn of it", async () => {
+test("a member that was down catches up from a snapshot, and its watches are notified", async () => {
   const cluster = await LocalCluster.create(names, {
     snapshotLogBytesMin: 64 << 10,
     logSegmentBytes: 128 << 10,
@@ -117,7 +117,7 @@ test("a member that was away catches up from a snapshot, and its watches learn o
     for (let round = 0; round < 20; round++)
       await Promise.all(Array.from({ length: 100 }, (_, i) => leader.put(`bulk/${i}`, `${round} ${value}`)));
     const first = "000000000001.log";
-    // The store is written after the log, so the log is discarded a little later.
+    // The store is written after the log, so the log is discarded slightly later.
     for (let i = 0; i < 20_000 && readdirSync(cluster.dataDir(leader.name)).includes(first); i++)
       await leader.put("bulk/0", `19 ${value}`);
     const files = readdirSync(cluster.dataDir(leader.name));
@@ -139,7 +139,7 @@ test("a member that was away catches up from a snapshot, and its watches learn o
   }
 });
 
-test("a node that opens from its store and the log after it has every acknowledged write", async () => {
+test("a node that opens from its store and the subsequent log has every acknowledged write", async () => {
   const cluster = await LocalCluster.create(["n1"], {
     snapshotLogBytesMin: 32 << 10,
     logSegmentBytes: 64 << 10,
@@ -173,7 +173,7 @@ test("a node that opens from its store and the log after it has every acknowledg
   }
 });
 
-test("a member whose disk was wiped is refused when it returns under its old name", async () => {
+test("a member with a wiped disk is rejected when it returns under its old name", async () => {
   const cluster = await LocalCluster.create(names);
   try {
     const engines = await cluster.openAll();
@@ -190,20 +190,20 @@ test("a member whose disk was wiped is refused when it returns under its old nam
     await assert.rejects(third.put("b", "2"), { code: "UNAVAILABLE", mayHaveApplied: false });
     await cluster.close("n3");
     assert.equal((await engines[0]!.get("a"))?.text(), "1", "the other two go on");
-    // Only n2 is left to refuse n1. One refusal does not make a member fail, but n1 still takes no
-    // part.
+    // Only n2 is left to reject n1. One rejection does not fail a member, but n1 still does not
+    // participate.
     const first = await reopenWiped("n1");
     await assert.rejects(first.put("b", "2", { timeoutMs: 1_000 }), { code: "TIMEOUT", mayHaveApplied: false });
     assert.equal(first.state.kind, "starting");
     // Two of three members have lost their disks. The third must not serve, because it cannot know
-    // whether its data are complete.
+    // whether its data is complete.
     await assert.rejects(engines[1]!.put("c", "3", { timeoutMs: 1_000 }), NO_MAJORITY);
   } finally {
     await cluster.end();
   }
 });
 
-test("a member with its directory of an earlier cluster is refused by the new one of the same list, and both say why", async () => {
+test("a new cluster with the same list rejects a member's directory from an earlier cluster, and both sides log why", async () => {
   const cluster = await LocalCluster.create(names);
   const records: LogRecord[] = [];
   const log = (record: LogRecord): void => void records.push(record);
@@ -252,7 +252,7 @@ test("a member with its directory of an earlier cluster is refused by the new on
   }
 });
 
-test("no member fails when a stranger answers at a dead member's address and refuses the others", async () => {
+test("no member fails when an impostor at a dead member's address rejects the others", async () => {
   const cluster = await LocalCluster.create(names);
   const refusal = encodeFrame("control", [encodeRefusal("incarnation: the cluster knows you with another data directory")]);
   let refused = 0;
@@ -269,7 +269,7 @@ test("no member fails when a stranger answers at a dead member's address and ref
     for (let i = 0; refused < 2; i++) await n1.put("a", String(i));
     await n2.put("b", "after both were refused");
     assert.deepEqual([n1.state.kind, n2.state.kind], ["ready", "ready"]);
-    // Both members talk to the real member again when it is back.
+    // Both members reconnect to the real member once it is back.
     await new Promise((resolve) => stranger.close(resolve));
     const n3 = await cluster.open("n3");
     assert.equal((await n3.get("b"))?.text(), "after both were refused");
@@ -279,7 +279,7 @@ test("no member fails when a stranger answers at a dead member's address and ref
   }
 });
 
-test("a cluster of one that was opened without a listener gets one later", async () => {
+test("a single-member cluster opened without a listener can add one later", async () => {
   const cluster = await LocalCluster.create(["n1"]);
   try {
     const dataDir = cluster.dataDir("n1");
@@ -307,13 +307,13 @@ test("a cluster of one that was opened without a listener gets one later", async
   }
 });
 
-test("a member whose machine has another address than before says so in the log", async (context) => {
+test("a member logs that its machine's address has changed", async (context) => {
   const cluster = await LocalCluster.create(["n1"]);
   context.after(() => cluster.end());
   const dataDir = cluster.dataDir("n1");
   const peer = { listen: cluster.bootstrap["n1"]!, advertise: "10.9.9.9:2380", insecure: true } as const;
   await (await Engine.open({ dataDir, thread: "inline", peer })).close();
-  // The directory looks as if its machine had the address 10.9.9.9.
+  // Make the directory look as if its machine had the address 10.9.9.9.
   const files = createNodeFileSystem({ sync: true });
   const identity = decodeIdentity(loadIdentity(files, dataDir)!);
   saveIdentity(files, dataDir, encodeIdentity({ ...identity, advertised: { ...identity.advertised!, isOwn: true } }));
@@ -328,7 +328,7 @@ test("a member whose machine has another address than before says so in the log"
   await until(async () => (await moved.members()).members[0]?.peerAddress === peer.listen, 60_000);
 });
 
-test("every member accepts the largest possible request, even if the leader allows its own callers less", async () => {
+test("every member accepts the largest possible request, even if the leader has a lower limit for its own callers", async () => {
   const cluster = await LocalCluster.create(names);
   try {
     const generous = { limits: { requestBytesMax: 16 << 20 }, electionTimeoutMs: 2_000, heartbeatMs: 100 };
@@ -338,8 +338,8 @@ test("every member accepts the largest possible request, even if the leader allo
     await Promise.all(opened.map((engine) => engine.waitReady({ timeoutMs: 30_000 })));
     const largest = new Uint8Array((16 << 20) - 100).fill(7);
     for (const engine of opened.slice(1)) {
-      // These writes are made in one tick. The largest request follows others that already fill a
-      // batch.
+      // These writes share one event-loop tick, so the largest request follows others that already
+      // fill a batch.
       const small = Array.from({ length: 3 }, (_, i) => engine.put(`small/${i}`, new Uint8Array(300 << 10)));
       const { revision } = await engine.put("large", largest);
       await Promise.all(small);
@@ -349,14 +349,14 @@ test("every member accepts the largest possible request, even if the leader allo
       }
     }
     await assert.rejects(opened[0]!.put("large", largest), { code: "INVALID_ARGUMENT" });
-    // No later write waits for it.
+    // It does not block later writes.
     for (const engine of opened) await engine.put("after", engine.name);
   } finally {
     await cluster.end();
   }
 });
 
-test("a directory that has lost its log, or its identity, is refused", async () => {
+test("a directory that has lost its log or its identity is rejected", async () => {
   const cluster = await LocalCluster.create(["n1"]);
   try {
     for (const missing of [/\.log$/, /^identity$/]) {
@@ -374,7 +374,7 @@ test("a directory that has lost its log, or its identity, is refused", async () 
   }
 });
 
-test("members use TLS with certificates on both sides, and a member with a foreign certificate cannot join", async () => {
+test("members use mutual TLS, and one with a foreign certificate cannot join", async () => {
   const cluster = await LocalCluster.create(names);
   const peer = (name: string, { cert, key, ca, serverName }: typeof MEMBER_TLS): Partial<EngineOptions> => ({
     peer: { listen: cluster.bootstrap[name]!, tls: serverName === undefined ? { cert, key, ca } : { cert, key, ca, serverName } },

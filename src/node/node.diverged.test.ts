@@ -1,6 +1,6 @@
 /**
- * Three members use real links. Their hashes agree after random writes, and differ when the memory
- * of one member has changed.
+ * Tests three members over real connections. Their hashes must agree after random writes, and
+ * differ once one member's memory is corrupted.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -9,7 +9,7 @@ import { LocalCluster } from "./test/local-cluster.ts";
 
 const encode = (text: string): Uint8Array => new TextEncoder().encode(text);
 
-test("the hashes of three members are equal after random writes, and show which member has different data", async () => {
+test("the hashes of three members match after random writes, and reveal which member has diverged", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const engines = await cluster.openAll();
   const lease = await engines[0]!.lease({ ttlMs: 600_000, keepAlive: false });
@@ -50,7 +50,7 @@ test("the hashes of three members are equal after random writes, and show which 
     );
   const [first, second, third] = await hashes();
   assert.deepEqual([second, third], [first, first]);
-  // One bit of one value changes on one member.
+  // Flip one bit of one value on one member.
   const table: Table = cluster.inside("n2").machine!.table;
   table.value(table.find(encode("k/last")))[0]! ^= 4;
   assert.deepEqual(

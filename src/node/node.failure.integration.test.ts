@@ -1,6 +1,6 @@
 /**
- * The disk of a node fails or hangs, or the node's own code fails. Then the node reports it, its
- * callers get true answers, and neither the process nor other nodes are harmed.
+ * Tests a node whose disk fails or hangs, or whose own code throws. The node must report the
+ * failure and give its callers accurate results, without harming the process or other nodes.
  */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -65,7 +65,7 @@ const faults: readonly (readonly [FileOperation, string])[] = [
   ["read", "EIO"],
 ];
 
-test("a log that is damaged by a power cut under unsafeNoFsync is refused, and the error says what to do", async () => {
+test("a log corrupted by a power failure under unsafeNoFsync is rejected with an actionable error", async () => {
   const directory = temporaryDirectory();
   const dataDir = join(directory, "data");
   const open = (options: Partial<EngineOptions> = {}): Promise<Engine> =>
@@ -77,8 +77,7 @@ test("a log that is damaged by a power cut under unsafeNoFsync is refused, and t
     dataDir,
     readdirSync(dataDir).find((name) => name.endsWith(".log"))!,
   );
-  // One sector did not reach the disk, but the later ones did. Each group of the log has its own
-  // sector.
+  // One sector did not reach the disk, but later ones did. Each log group has its own sector.
   writeFileSync(log, readFileSync(log).fill(0, 4_096, 4_608));
   const isTold = (advice: RegExp) => (error: unknown) =>
     EngineError.is(error, "CORRUPT") && error.message.includes("unsafeNoFsync") && advice.test(error.message);
@@ -92,7 +91,7 @@ test("a log that is damaged by a power cut under unsafeNoFsync is refused, and t
 });
 
 for (const thread of ["worker", "inline"] as const) {
-  test(`a running node notices that its data directory was deleted, and acknowledges no further write: ${thread}`, async () => {
+  test(`a running node detects that its data directory was deleted and acknowledges no further writes: ${thread}`, async () => {
     const directory = temporaryDirectory();
     const open = (): Promise<Engine> => Engine.open({ dataDir: join(directory, "data"), thread });
     const writing = await open();
@@ -100,7 +99,7 @@ for (const thread of ["worker", "inline"] as const) {
     rmSync(join(directory, "data"), { recursive: true });
     await assert.rejects(writing.put("a", "2"), (error) => EngineError.is(error, "UNAVAILABLE") && /deleted/.test(error.message));
     await writing.close();
-    // A node without writes notices it by itself.
+    // An idle node detects it automatically.
     const idle = await open();
     await idle.put("a", "1");
     rmSync(join(directory, "data"), { recursive: true });
@@ -113,7 +112,7 @@ for (const thread of ["worker", "inline"] as const) {
 }
 
 for (const [operation, errno] of faults) {
-  test(`a disk on which ${operation} fails with ${errno} loses no acknowledged write, and errors tell whether a write may have happened`, async () => {
+  test(`a disk on which ${operation} fails with ${errno} loses no acknowledged write, and errors report whether a write may have been applied`, async () => {
     const directory = temporaryDirectory();
     const fileSystem = new FailingFileSystem();
     try {
@@ -171,7 +170,7 @@ for (const [operation, errno] of faults) {
   });
 }
 
-test("a bug in a turn stops the node, and every call gets an error, even if the turn had not reached it", async () => {
+test("a bug during an iteration stops the node and fails every call, even those not yet reached", async () => {
   const directory = temporaryDirectory();
   try {
     let broken = false;
@@ -188,7 +187,7 @@ test("a bug in a turn stops the node, and every call gets an error, even if the 
         },
       },
     });
-    // A further turn follows the first write of a term. It must be over before the clock breaks.
+    // An extra iteration follows a term's first write, and must finish before the clock breaks.
     for (const value of ["0", "1"]) await engine.put("a", value);
     broken = true;
     const calls = [
@@ -213,7 +212,7 @@ test("a bug in a turn stops the node, and every call gets an error, even if the 
   }
 });
 
-test("a range that is under way gets an error when its node fails", async () => {
+test("an in-flight range gets an error when its node fails", async () => {
   const directory = temporaryDirectory();
   const fileSystem = new FailingFileSystem();
   try {
@@ -237,7 +236,7 @@ test("a range that is under way gets an error when its node fails", async () => 
 });
 
 test(
-  "close() ends in time although the disk hangs and its thread cannot be ended",
+  "close() returns in time even if the disk hangs and its thread cannot be terminated",
   { skip: process.platform === "win32" },
   async () => {
     const directory = temporaryDirectory();
@@ -260,7 +259,7 @@ test(
     await writing;
     assert.ok(tookMs < 4_000, `${tookMs} ms`);
     assert.equal(engine.state.kind, "closed");
-    // The disk works again, and the threads end.
+    // Unblock the disk so that the threads exit.
     closeSync(openSync(pipe, constants.O_WRONLY | constants.O_NONBLOCK));
     rmSync(directory, { recursive: true, force: true });
   },

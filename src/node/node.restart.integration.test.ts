@@ -1,4 +1,4 @@
-/** Members with real disks that restart after their files have changed, or without a quorum. */
+/** Tests members with real disks that restart with modified files or without a quorum. */
 import assert from "node:assert/strict";
 import { cpSync, readdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -78,7 +78,7 @@ for (const file of ["identity", "shutdown", ".log"]) {
       20,
     );
     await assert.rejects(cluster.open("n3"), { code: "CORRUPT", message: /start with ifWiped: "replace"/ });
-    // An intact identity still knows the other members.
+    // An intact identity still lists the other members.
     const peer = { listen: cluster.bootstrap["n3"]! };
     if (file === "identity") {
       const nameless = Engine.open({ dataDir, peer, join: [cluster.bootstrap["n1"]!], ifWiped: "replace" });
@@ -101,7 +101,7 @@ for (const file of ["identity", "shutdown", ".log"]) {
   });
 }
 
-test("a follower whose disk was rolled back catches up under the same leader, which warns of it", async (context) => {
+test("a follower whose disk was rolled back catches up under the same leader, which logs a warning", async (context) => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   context.after(() => cluster.end());
   const logs: LogRecord[] = [];
@@ -120,11 +120,12 @@ test("a follower whose disk was rolled back catches up under the same leader, wh
   copyFiles(old, dataDir);
   const follower = await cluster.open(name, options);
   assert.equal((await follower.get("key"))?.text(), "c");
-  // A new leader, which only an overloaded machine elects, does not know what the follower acknowledged.
+  // A new leader, elected only on an overloaded machine, would not know what the follower
+  // acknowledged.
   if (raft.term === term) assert.equal(logs.find(({ message }) => message.includes("lost log entries"))?.fields["member"], name);
 });
 
-test("a member that restarts without a quorum serves no data, but its health, members and local status", async (context) => {
+test("a member that restarts without a quorum serves health, members and local status, but no data", async (context) => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   context.after(() => cluster.end());
   const [first] = await cluster.openAll();

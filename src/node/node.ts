@@ -1,15 +1,14 @@
 /**
- * One running member: the loop around the pure core of Raft. In each turn the node gathers what has
- * arrived, reads the clock and steps Raft once. Then the log is written and the messages leave,
- * side by side. Committed entries are applied, and their callers get their answers.
+ * A running member: the I/O loop around the pure Raft core. Each iteration gathers input, reads the
+ * clock and steps Raft once, then writes the log and sends messages in parallel. Committed entries
+ * are applied and their results returned to the callers.
  *
- *   caller -> write -> propose -> { log + fdatasync } in parallel with { the same bytes to followers }
- *          -> majority durable -> commit -> apply -> answer
+ *   caller -> write -> propose -> { log + fdatasync } in parallel with { same bytes to followers }
+ *          -> durable on a quorum -> commit -> apply -> respond
  *
- * The order within a turn is part of its safety. The clock is read after the input was gathered. If
- * it were read before, there could be a pause between the two, and a read that arrived after the
- * end of the lease would be answered. Then each part has its share, in the order of the list in
- * #listParts().
+ * The order within an iteration is safety-critical. The clock is read after gathering input,
+ * because otherwise a pause between the two could let a read that arrived after the lease expired
+ * be served under it. Each component then runs in the order given by #listParts().
  */
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../core/raft/message.ts";
@@ -98,13 +97,13 @@ import { Quota } from "./stored/quota.ts";
 import { Snapshots } from "./stored/snapshots.ts";
 import { TurnTimer } from "./context/turn-timer.ts";
 
-/** While writes follow each other closely, a member that the quorum does not need lags by this much. */
+/** Under sustained writes, a member that the quorum does not need lags by this much. */
 const BATCH_DELAY_MS = 8;
 
-/** Serves a frame of another member. `now` is the node's clock in this turn. */
+/** Handles a frame from a peer. `now` is the node's clock in this iteration. */
 type FrameHandler = (from: MemberId, bytes: Uint8Array, raft: Raft, now: number) => void;
 
-/** A node without its thread. The worker, the inline engine and the simulator run it. */
+/** A node, independent of any thread. The worker, the inline engine and the simulator all run it. */
 export class Node {
   readonly #environment: Environment;
   readonly #options: NodeOptions;
@@ -141,13 +140,10 @@ export class Node {
   readonly #slowDisk: SlowDiskHandover;
   readonly #priorities: Priorities;
   #parts: readonly NodePart[];
-  /** These of the parts have a share in every turn. There are none before Raft begins. */
+  /** The components that run in every iteration. Empty until Raft starts. */
   #turnParts: readonly TurnPart[] = [];
   readonly #handlers: CallHandlers<NodeCall> & StateHandlers;
-  /**
-   * The handlers of frames, by the first byte of the frame. Other frames are ignored, because a
-   * newer member may send them.
-   */
+  /** Frame handlers, keyed by first byte. Unknown frames are ignored because a newer member may send them. */
   readonly #frameHandlers: Readonly<Record<number, FrameHandler>> = {
     [FRAME_FORWARD]: (from, bytes, raft) => this.#proposals.onForward(from, bytes, raft),
     [FRAME_FORWARD_ACK]: (_from, bytes) => this.#proposals.onForwardAck(bytes),
@@ -183,8 +179,8 @@ export class Node {
   #failure: EngineError | undefined;
   #closeBy = 0;
   /**
-   * Says until when a node that closes waits for a member that takes the place of a lost one.
-   * `timeoutMs` is the time that it has for the rest.
+   * How long a closing node waits for a member that is replacing a lost one. `timeoutMs` is the
+   * time left for the rest of the shutdown.
    */
   #waitsFor: { readonly by: number; readonly timeoutMs: number } | undefined;
   #turnNow = 0;
@@ -315,12 +311,13 @@ export class Node {
     this.#handlers = { ...this.#state.handlers, ...this.#createHandlers() };
   }
 
-  /** Makes what the parts see: this node, as it is when they look. */
+  /** Creates the components' live view of this node. */
   #createContext(bootId: number): NodeContext {
     // oxlint-disable-next-line no-this-alias, typescript/no-this-alias -- the getters below have a `this` of their own
     const node = this;
     const later = (run: () => void): void => this.#later(run);
-    // An object literal with getters would be a dictionary for V8, and each turn reads it often.
+    // V8 would put an object literal with getters in dictionary mode, and this object is on the hot
+    // path.
     return new (class implements NodeContext {
       readonly environment = node.#environment;
       readonly options = node.#options;
@@ -353,8 +350,8 @@ export class Node {
   }
 
   /**
-   * Recovers the data directory and takes part in the cluster. Rejects with the errors that
-   * docs/api.md lists for Engine.open.
+   * Recovers the data directory and starts participating in the cluster. Rejects with the errors
+   * that docs/api.md lists for Engine.open.
    */
   static open(environment: Environment, options: NodeOptions, deliver: (messages: readonly FromNode[]) => void): Promise<Node> {
     return Node.#open(environment, options, deliver, undefined)
@@ -367,7 +364,7 @@ export class Node {
       });
   }
 
-  /** With `corruption`, the error of a first attempt, the node replaces the directory's member. */
+  /** Given `corruption`, the error from a first attempt, the node replaces the directory's member. */
   static async #open(
     environment: Environment,
     options: NodeOptions,
@@ -408,7 +405,7 @@ export class Node {
       await node.#start(log);
       return node;
     } catch (error) {
-      // The caller is told the first error. Later ones would hide it.
+      // Report the original error, which cleanup errors would mask.
       await opened?.state.close().catch(() => {});
       await storage.close().catch(() => {});
       throw error;
@@ -506,7 +503,7 @@ export class Node {
     this.#turnParts = this.#parts.filter(hasTurn);
   }
 
-  /** Returns all parts, in the order of a turn. The applier is missing until Raft begins. */
+  /** Returns all components in iteration order. The applier is absent until Raft starts. */
   #listParts(): readonly NodePart[] {
     return [
       this.#enrolment,
@@ -519,12 +516,11 @@ export class Node {
       this.#levels,
       this.#dataCheck,
       this.#admission,
-      // This must know whether a majority has space before anything is proposed.
+      // Must determine whether a quorum has space before anything is proposed.
       this.#fullMembers,
       this.#proposals,
       this.#reads,
-      // The entries are on their way to the disk and to the others while committed entries are
-      // applied.
+      // Start the disk write and replication first, so that they overlap with applying.
       this.#output,
       this.#applier,
       this.#leaderProposals,
@@ -533,14 +529,14 @@ export class Node {
       this.#fullDisk,
       this.#slowDisk,
       this.#priorities,
-      // The parts since then have proposed or asked for something.
+      // Flush whatever the components above have proposed or requested since.
       this.#output,
       this.#snapshots,
       this.#state,
     ].filter((part) => part !== undefined);
   }
 
-  /** The node has founded or joined its cluster. */
+  /** Called when the node has bootstrapped or joined its cluster. */
   #onActive(identity: Identity, log: RecoveredLog): void {
     this.#identity = identity;
     this.#turnNow = this.#environment.clock.now();
@@ -555,7 +551,7 @@ export class Node {
     this.#storage.saveIdentity(encodeIdentity(identity)).catch(() => {}); // Storage reports its own failures.
   }
 
-  /** Remembers on disk that this member was removed, and whom it can ask to be taken in again. */
+  /** Persists that this member was removed, and whom it can contact to rejoin. */
   #onRemoved({ configuration }: Raft): void {
     const others = configuration.members.filter(({ id }) => id !== this.#identity.memberId);
     const removedFrom = others.flatMap(({ peerAddress }) => (peerAddress === "" ? [] : [peerAddress]));
@@ -569,8 +565,8 @@ export class Node {
   }
 
   /**
-   * Takes calls, and runs a turn now unless one is due anyway. That spares a write that travels alone
-   * a round of the event loop. It must not be called from within a turn.
+   * Accepts calls and runs an iteration immediately unless one is already scheduled, which saves a
+   * lone write one event-loop round. Must not be called from within an iteration.
    */
   receiveAtOnce(messages: readonly ToNode[]): void {
     this.#inbox.addCalls(messages);
@@ -594,7 +590,7 @@ export class Node {
 
   #turn(): void {
     if (this.#phase === "closed") return;
-    // The clock must be read after the input was gathered.
+    // The clock must be read after gathering input.
     const frames = this.#inbox.gather();
     const now = this.#environment.clock.now();
     this.#turnNow = now;
@@ -611,7 +607,7 @@ export class Node {
     for (const frame of frames) this.#onFrame(frame, now);
     for (let call = this.#inbox.nextCall(); call !== undefined; call = this.#inbox.nextCall()) this.#onCall(call, now);
     for (const part of this.#turnParts) {
-      // A part may have stopped the node.
+      // A component may have stopped the node.
       if (this.#raft === undefined) break;
       if (!part.isIdle(this.#raft)) part.poll(this.#raft, now);
     }
@@ -635,7 +631,7 @@ export class Node {
   #takeLinkEvents(raft: Raft, now: number): void {
     for (const peer of this.#unreachable.splice(0)) raft.onLinkBroken(peer);
     for (const peer of this.#reachable.splice(0)) {
-      raft.onUnreachable(peer); // Messages on the old link may be lost. Raft asks the peer where it stands.
+      raft.onUnreachable(peer); // Messages on the old connection may be lost, so Raft probes the peer.
       this.#proposals.onLinkUp(peer, now);
     }
   }
@@ -656,7 +652,7 @@ export class Node {
 
   #onCall(call: ToNode, now: number): void {
     if (this.#phase !== "open" && call.kind !== "close" && call.kind !== "cancel") return this.#refuse(call);
-    // A leader may have appeared in this very turn.
+    // A leader may have emerged in this very iteration.
     const refusal = this.#raft?.leader === undefined ? this.#outage.refusal(call, now) : undefined;
     if (refusal !== undefined && call.kind === "write") this.#proposals.failed += call.commands;
     if (refusal !== undefined) return this.#context.post({ kind: "failed", call: answeredCall(call)!, error: toWire(refusal) });
@@ -668,7 +664,7 @@ export class Node {
   #createHandlers(): CallHandlers<NodeCall> {
     return {
       write: (call, now) => {
-        // The answers to writes depend on the data too.
+        // Write results depend on the data too.
         if (this.#identity.hasWrongData !== true) this.#addWrite(call, now);
         else this.#outbox.push({ kind: "failed", call: call.call, error: toWire(wrongDataError(false)) });
       },
@@ -700,8 +696,8 @@ export class Node {
   }
 
   /**
-   * The caller's thread has checked the certificates. If this thread cannot use them all the same,
-   * links keep the old ones, and the node goes on.
+   * The caller's thread has validated the certificates. If this thread still cannot use them, peer
+   * connections keep the old ones and the node continues.
    */
   #renewLinks(tls: TlsConfig): void {
     try {
@@ -732,8 +728,9 @@ export class Node {
   }
 
   /**
-   * A change is done when this member's configuration agrees with it, and an old one may do so by
-   * chance. So a linearizable read comes first. A member that has moved or has wrong data cannot read.
+   * A change is complete when the local configuration matches it, which a stale one might do by
+   * coincidence, so a linearizable read comes first. A member that has moved or diverged cannot
+   * read.
    */
   #addChange(call: ToNode & { readonly kind: "changeMember" }, now: number): void {
     const { change } = call;
@@ -752,12 +749,13 @@ export class Node {
   }
 
   #addRead({ call, consistency, minRevision, stalenessMsMax, timeoutMs }: ReadCall, now: number, serve: () => void): void {
-    // Before the cluster is founded, reads wait. The state is empty, but that would be no answer.
+    // Reads wait until the cluster is bootstrapped, because the empty state would not be a valid
+    // result.
     this.#reads.add({ call, consistency, minRevision, stalenessMsMax, timeoutMs, deadline: now + timeoutMs, serve });
     this.#expireBy(now + timeoutMs);
   }
 
-  /** Runs an event from outside of a turn as part of the next turn. */
+  /** Handles an event that occurred between iterations as part of the next one. */
   #later(run: () => void): void {
     this.#environment.clock.defer(() => {
       if (this.#phase === "closed" || this.#phase === "failed") return;
@@ -770,13 +768,13 @@ export class Node {
     });
   }
 
-  /** An entry or a snapshot has brought a configuration. */
+  /** Called when an entry or snapshot has changed the configuration. */
   #onConfiguration(): void {
     this.#admission.setPeers();
     this.#links.refresh();
   }
 
-  /** A snapshot replaces the state as a whole. */
+  /** Replaces the entire state with a snapshot. */
   #install(restored: StateRestoring, meta: SnapshotMeta): void {
     this.#state.replace(restored, meta);
     if (this.#raft !== undefined) this.#dataCheck.onStateReplaced(this.#raft);
@@ -787,7 +785,7 @@ export class Node {
     this.#publish();
   }
 
-  /** Remembers on disk whether the data are right, because a restart does not mend them. */
+  /** Persists whether the data has diverged, because a restart does not fix it. */
   #onDataJudged(isRight: boolean): void {
     const { hasWrongData, ...identity } = this.#identity;
     if (isRight === (hasWrongData !== true)) return;
@@ -811,7 +809,8 @@ export class Node {
     this.#expireBy(this.#state.expireAt);
     if (now < this.#expireAt) return;
     const next = Math.min(...this.#parts.map((part) => part.expire?.(now) ?? Number.POSITIVE_INFINITY));
-    // Deadlines are kept to 20 ms. So thousands of waiting calls are looked at rarely.
+    // Deadlines have 20 ms granularity, so that thousands of pending calls are scanned
+    // infrequently.
     this.#expireAt = Math.max(next, now + 20);
   }
 
@@ -833,24 +832,24 @@ export class Node {
     this.#deliver(messages);
   }
 
-  /** Stops at once, like a crash of the process. Nothing is handed over and nothing is answered. */
+  /** Stops immediately, like a process crash, with no leadership transfer and no responses. */
   kill(): void {
     if (this.#phase === "closed") return;
     this.#phase = "closed";
     this.#publish();
     this.#stopParts();
     this.#timer.cancel();
-    this.#storage.close().catch(() => {}); // Nobody is left who could be told of an error.
+    this.#storage.close().catch(() => {}); // There is no caller left to report an error to.
   }
 
-  /** Refuses the calls of this turn that were not served yet. */
+  /** Rejects this iteration's remaining calls. */
   #refuseTurn(): void {
     for (let call = this.#inbox.nextCall(); call !== undefined; call = this.#inbox.nextCall()) this.#refuse(call);
   }
 
   #refuse(call: ToNode): void {
     if (call.kind === "close") return this.#close(this.#turnNow, call.timeoutMs);
-    // Callers ask how a node stands above all when it has failed.
+    // Inspection matters most when the node has failed.
     if (call.kind === "inspect" && this.#phase !== "closed") return this.#onInspect(call);
     const id = answeredCall(call);
     if (id !== undefined) this.#outbox.push({ kind: "failed", call: id, error: toWire(endError(this.#failure, false)) });
@@ -862,8 +861,8 @@ export class Node {
   }
 
   /**
-   * Stops the node after a failed disk, a corrupt file or a broken invariant. It reports the reason
-   * and does not lead any more. The process goes on.
+   * Stops the node, but not the process, after a disk failure, corrupt file or violated invariant.
+   * The node reports the reason and stops leading.
    */
   #fail(error: EngineError): void {
     if (this.#phase === "failed" || this.#phase === "closed") return;
@@ -884,7 +883,7 @@ export class Node {
     this.#raft = undefined;
     const transport = this.#transport;
     this.#transport = undefined;
-    transport?.close().catch(() => {}); // If sockets do not close, the kernel cleans them up.
+    transport?.close().catch(() => {}); // The kernel cleans up any sockets that fail to close.
   }
 
   #close(now: number, timeoutMs: number): void {
@@ -895,9 +894,9 @@ export class Node {
     this.#closeBy = this.#waitsFor.by;
   }
 
-  /** Gives leadership away, so that the others need not wait for an election timeout. */
+  /** Transfers leadership, so that the others need not wait for an election timeout. */
   #handOver(now: number, timeoutMs: number): void {
-    // Raft gives up a transfer by then, so a longer wait would gain nothing.
+    // Raft aborts the transfer by then, so waiting longer gains nothing.
     this.#closeBy = now + Math.min(timeoutMs / 2, this.#options.electionTimeoutMs);
     const raft = this.#raft;
     if (raft?.role !== "leader" || raft.configuration.incoming.length === 1 || raft.transferLeadership(undefined) !== undefined)
@@ -905,9 +904,8 @@ export class Node {
   }
 
   /**
-   * First waits while another member takes the place of a lost one. If this one went before that
-   * member votes, there might be no majority. If its disk went too, acknowledged writes might be
-   * lost.
+   * First waits for any member that is replacing a lost one. Stopping before that member can vote
+   * might cost the quorum, and losing this disk too might then lose acknowledged writes.
    */
   #stepClosing(now: number): void {
     if (this.#phase !== "closing") return;

@@ -1,7 +1,4 @@
-/**
- * The state that a node begins with, of either kind: the key-value data, or a user's own state
- * machine.
- */
+/** Opens a node's initial state: either the key-value store or a custom state machine. */
 import { ANSWER_BYTES_MAX } from "../core/kv/limits.ts";
 import type { RecoveredLog } from "../core/raft/ready.ts";
 import { assertInvariant } from "../errors.ts";
@@ -16,14 +13,14 @@ import type { StoredSoFar } from "./stored/stored-state.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 import type { ReplicatedState, StateHost } from "./context/replicated-state.ts";
 
-/** An empty state stands for the first entry, which is the founding configuration. */
+/** An empty state corresponds to the first entry, which is the initial configuration. */
 const FOUNDED = { index: 1, clockMs: 0 };
 
 export interface OpenedState {
   readonly state: ReplicatedState;
-  /** Checks between turns look at these key-value data. */
+  /** The key-value state, exposed for checks between iterations. */
   readonly kv: KvState | undefined;
-  /** Says what a record store held of the state when it was read. */
+  /** How much of the state a record store held when it was read. */
   readonly stored: StoredSoFar | undefined;
 }
 
@@ -31,15 +28,15 @@ export interface OpenStateOptions {
   readonly environment: Environment;
   readonly options: NodeOptions;
   readonly storage: Storage;
-  /** Describes the member's log. It is undefined if no log has been begun yet. */
+  /** The member's log, or undefined if none has been created yet. */
   readonly log: RecoveredLog | undefined;
-  /** Is told how much of the data is built, from 0 to 1. */
+  /** Reports loading progress, from 0 to 1. */
   onProgress(done: number): void;
 }
 
 /**
- * Answers what makes the state for its node. Rejects with CORRUPT, INCOMPATIBLE, or what a user's
- * machine is refused with.
+ * Resolves to a factory for the node's state. Rejects with CORRUPT, INCOMPATIBLE, or the error from
+ * opening a custom state machine.
  */
 export function openState(parts: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
   return parts.options.stateMachine === undefined ? openKvState(parts) : openUserState(parts);
@@ -82,7 +79,7 @@ async function openUserState({ environment, options, storage }: OpenStateOptions
   try {
     if (store !== undefined) await machine.restore(store);
   } catch (error) {
-    await machine.close().catch(() => {}); // The first error is the one to tell.
+    await machine.close().catch(() => {}); // Report the original error.
     throw error;
   }
   return (host) => ({

@@ -1,7 +1,4 @@
-/**
- * Connects a node with the real world: the process's clock and randomness, its disk and its
- * sockets.
- */
+/** The production environment: the process's clock, randomness, disk and sockets. */
 import { createBufferCollector } from "../host/buffer-collector.ts";
 import { createNodeClock, monotonicOrigin } from "../host/node-clock.ts";
 import { readHostsFile } from "../host/node-hosts-file.ts";
@@ -18,22 +15,22 @@ import type { OpenStateMachine } from "./context/state-machine.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 
 /**
- * A lane must have room for the largest entry. Otherwise that entry could never be sent, and
- * everything behind it would wait for ever. The largest entry is a batch of 1 MiB whose last
- * command has 16 MiB. The bound is the same on all members, whatever each allows its own callers.
+ * A lane must fit the largest entry, a 1 MiB batch whose last command is 16 MiB. Otherwise that
+ * entry could never be sent and would block everything behind it. The limit is the same on all
+ * members, regardless of what each allows its own callers.
  */
 const LINK_LIMITS: Partial<TransportLimits> = { bulkBytesMax: 24 << 20 };
 
 /**
- * The end of the log that is handed over when the node opens. Entries before it are read from the
- * disk, piece by piece, if they must be applied again.
+ * Size of the log tail that is loaded on open. Earlier entries are read from disk in chunks if they
+ * must be replayed.
  */
 const TAIL_BYTES_MAX = 512 << 10;
 
 export function createEnvironment(
   options: NodeOptions,
   disk: { readonly thread: "worker" | "inline"; readonly diskWorkerUrl: string | undefined },
-  /** Opens a user's state machine that is a function of this thread. */
+  /** Opens a custom state machine that was passed as a function on this thread. */
   openMachine?: OpenStateMachine<void>,
 ): Environment {
   const clock = createNodeClock();
@@ -43,7 +40,7 @@ export function createEnvironment(
     clockOrigin: monotonicOrigin(),
     random,
     machineAddresses,
-    // The garbage of the application's own thread is not the node's business.
+    // The node does not manage garbage collection on the application's own thread.
     onTurn: disk.thread === "worker" ? createBufferCollector() : undefined,
     openStorage: ({ unsafeNoFsync, isCorrupt, onProgress }) => {
       if (options.directory === undefined) return Promise.resolve(createMemoryStorage());

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createTestCluster } from "../testing/test-cluster.ts";
 
-test("a member that was away is ready only when it has what was written meanwhile", async () => {
+test("a returning member is ready only once it has caught up", async () => {
   const cluster = await createTestCluster({ seed: 5 });
   const leader = await cluster.leader();
   const { name } = cluster.engines.find((one) => one !== leader)!;

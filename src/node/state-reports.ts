@@ -1,4 +1,4 @@
-/** Tells the caller's thread how the node stands, whenever that changes. */
+/** Reports the node's status to the caller's thread whenever it changes. */
 import type { Shortage } from "../core/kv/commands/no-space.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Raft } from "../core/raft/raft.ts";
@@ -8,7 +8,7 @@ import type { MembersState, NodeState, NodeStatus } from "./context/boundary.ts"
 import type { NodeContext, LifePhase } from "./context/node-context.ts";
 import type { Quota } from "./stored/quota.ts";
 
-/** The values from which the last status was made. */
+/** The inputs to the last status. */
 interface Told {
   readonly phase: LifePhase | undefined;
   readonly removed: boolean;
@@ -29,14 +29,14 @@ interface Told {
   readonly isAuthEnabled: boolean;
 }
 
-/** The parts that know what the status tells. Each list is a new one when it changes. */
+/** The components that the status is derived from. Each array is replaced on every change. */
 interface StatusParts {
   readonly space: Quota;
-  /** Tells why there is no connection to other members. */
+  /** Why peer connections are down. */
   readonly links: { readonly texts: readonly string[]; readonly unreachable: readonly MemberId[] };
   readonly dataCheck: { readonly wrongMembers: readonly MemberId[] };
   readonly reads: { readonly hasCaughtUp: boolean };
-  /** Says whether other members know this one no more. */
+  /** Returns whether the other members no longer recognize this one. */
   wasRemoved(raft: Raft): boolean;
 }
 
@@ -75,17 +75,17 @@ export class StatusReport {
     this.#parts = parts;
   }
 
-  /** Tells whether the cluster has removed this member. That is for good. */
+  /** Whether the cluster has removed this member, which is permanent. */
   get isRemoved(): boolean {
     return this.#removed;
   }
 
-  /** The status as of the last refresh(). There must have been one. */
+  /** The status as of the last refresh(), which must have been called. */
   get status(): NodeStatus {
     return this.#status!;
   }
 
-  /** How many times a new leader was found. */
+  /** Number of new leaders seen. */
   get leaderChanges(): number {
     return this.#leaderChanges;
   }
@@ -94,7 +94,7 @@ export class StatusReport {
     return this.#members;
   }
 
-  /** Runs once a turn, and sends the status if it has changed. */
+  /** Sends the status if it has changed. Called once per iteration. */
   refresh(): void {
     const { raft, phase } = this.#context;
     const configurationIndex = raft?.configurationIndex ?? 0;
@@ -113,8 +113,8 @@ export class StatusReport {
     const hasWrongData = this.#context.identity.hasWrongData === true;
     if (raft !== undefined && !this.#removed) this.#removed = this.#parts.wasRemoved(raft);
     const told = this.#told;
-    // This runs in every turn and mostly finds no change. So it makes no objects before it has
-    // found one.
+    // This runs on every iteration and rarely finds a change, so it allocates nothing until it
+    // does.
     if (
       told.phase === phase &&
       told.removed === this.#removed &&
@@ -163,10 +163,10 @@ export class StatusReport {
     if (raft !== undefined && raft.commitIndex >= configurationIndex && this.#configurationKey !== configurationIndex) {
       this.#configurationKey = configurationIndex;
       const { incoming, outgoing, members } = raft.configuration;
-      // The first configurations in the log of a member that has joined do not name it yet.
+      // The earliest configurations in a joined member's log do not include it.
       const hasJoined = raft.commitIndex >= (identity.joinedIndex ?? 0);
       this.#removed ||= hasJoined && members.every(({ id }) => id !== identity.memberId);
-      // Until this member votes, another lost disk could cost the cluster its majority.
+      // Until this member can vote, another lost disk could cause quorum loss.
       this.#replaces =
         members.some(({ id, name }) => name === identity.name && id !== identity.memberId) &&
         (outgoing.length > 0 || !incoming.includes(identity.memberId));
@@ -179,7 +179,7 @@ export class StatusReport {
       state: this.#state(inTerm),
       name: identity.name,
       memberId: identity.memberId,
-      // Until this member is active, another founding may take the place of the one that it holds.
+      // Until this member is active, another bootstrap may supersede the one that it holds.
       clusterId: identity.phase === "active" ? identity.clusterId : "",
       role:
         role === "preCandidate" ? "candidate" : role === "follower" && raft !== undefined && !raft.isVoter() ? "learner" : role,

@@ -1,10 +1,10 @@
 /**
- * Reads what a member holds whose cluster has lost its majority for good. The member does not run.
- * Its state is built from the store and from all entries of its log.
+ * Disaster recovery: reads the state of a stopped member whose cluster has permanently lost quorum,
+ * from its store and every entry in its log.
  *
- * A member that runs applies only committed entries. But nobody is left who could say which entries
- * those are. Each entry that was acknowledged to a client is committed, so all of them are applied.
- * The last ones may include writes that no client got an answer to.
+ * A running member applies only committed entries, but no quorum is left to determine which those
+ * are. Every entry acknowledged to a client is committed, so all entries are applied. The last ones
+ * may include writes that were never acknowledged.
  */
 import { decodeConfiguration } from "../core/raft/configuration-codec.ts";
 import type { Configuration } from "../core/raft/configuration.ts";
@@ -22,37 +22,36 @@ import { createMachine, type NodeMachine } from "./stored/node-machine.ts";
 import { loadStoredState } from "./stored/stored-state.ts";
 
 /**
- * A new cluster goes on at a revision and at an index that are higher by this number than those of
- * the survivor. The lost members may have gone further than the survivor. Revisions serve as tokens
- * of locks, and leases are named by an index of the log. So none of these is given twice, unless
- * the lost members had a thousand million writes more.
+ * A recovered cluster resumes this far above the survivor's revision and index, because the lost
+ * members may have been ahead of it. Revisions serve as fencing tokens and lease IDs derive from
+ * log indexes, so neither is reused unless the lost members were a billion writes ahead.
  */
 export const SURVIVOR_STEP = 1_000_000_000;
 
-/** The records of one slice. They take about a millisecond. */
+/** Records per slice, about a millisecond of work. */
 const SLICE_RECORDS = 1_000;
 const READ_BYTES_MAX: number = 1 << 20;
 
 export interface Survivor extends Beginning {
   readonly identity: Identity;
-  /** The last configuration of the log. */
+  /** The last configuration in the log. */
   readonly configuration: Configuration;
-  /** The last entry of the log. */
+  /** The last entry in the log. */
   readonly last: { readonly index: number; readonly term: number };
-  /** The state that was on the disk. The entries after it were only in the log. */
+  /** The state that was stored on disk. Later entries existed only in the log. */
   readonly stored: { readonly index: number; readonly revision: number };
   /**
-   * When the leader made the last entry, in milliseconds since 1970, by the clock of the leader's
-   * machine. Undefined if the log does not tell.
+   * When the leader created the last entry, in milliseconds since the Unix epoch on the leader's
+   * clock. Undefined if the log does not record it.
    */
   readonly lastEntryAt: number | undefined;
   readonly keys: number;
 }
 
 /**
- * Rejects with INVALID_ARGUMENT if the directory has no member that has taken part in a cluster,
- * and with CORRUPT or INCOMPATIBLE if its data cannot be read. `pause` lets other work of this
- * thread go on. If it rejects, the reading ends.
+ * Rejects with INVALID_ARGUMENT if the directory holds no member that has taken part in a cluster,
+ * and with CORRUPT or INCOMPATIBLE if its data is unreadable. `pause` yields to other work on this
+ * thread, and aborts the read by rejecting.
  */
 export async function readSurvivor(storage: Storage, random: Random, pause: () => Promise<void>): Promise<Survivor> {
   const { identity: bytes, log } = storage.recovered;
@@ -122,7 +121,7 @@ function lastConfiguration({ base, configurationEntries }: RecoveredLog): Config
   return (last === undefined ? undefined : decodeConfiguration(entryPayload(last))) ?? base.configuration;
 }
 
-/** The first entry of a term tells the time on the wall, and the lease clock has counted since. */
+/** A term's first entry records the wall-clock time, and the lease clock measures the time since. */
 async function timeOfLastEntry(storage: Storage, log: RecoveredLog, clockMs: number): Promise<number | undefined> {
   const mark = await readClockMark(storage, log);
   return mark === undefined ? undefined : mark.wallNow + clockMs - mark.clockMs;

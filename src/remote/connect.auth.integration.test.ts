@@ -1,4 +1,7 @@
-/** Tests connect() with auth on: logins, tokens that end, rights that are taken, and `client.auth`. */
+/**
+ * Tests connect() with auth enabled: authentication, token invalidation, revoked permissions, and
+ * `client.auth`.
+ */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { describe, test } from "node:test";
@@ -15,8 +18,8 @@ const APP_KEYS = { prefix: "app/" };
 const PATIENT = { connectTimeoutMs: 10_000, timeoutMs: 30_000 };
 const INLINE = { ...PATIENT, thread: "inline" } as const;
 
-describe("connect() with auth on", { timeout: 120_000 }, () => {
-  test("a client has the rights of its password or token, and one without either is refused", async (context) => {
+describe("connect() with auth enabled", { timeout: 120_000 }, () => {
+  test("a client has the permissions of its password or token, and is rejected without either", async (context) => {
     const { address, client: wire } = await startServedWithUsers(context, APP_KEYS);
     const options = { endpoints: [address], ...INLINE };
     for (const auth of [undefined, { username: "app", password: "wrong" }, { token: "wrong" }])
@@ -31,14 +34,14 @@ describe("connect() with auth on", { timeout: 120_000 }, () => {
     }
   });
 
-  test("writes are applied once and in order while tokens end, and a watch misses none", async (context) => {
+  test("writes are applied once and in order while tokens are invalidated, and a watch misses none", async (context) => {
     const { address, auth, engine } = await startServedWithUsers(context, APP_KEYS);
     const links: string[] = [];
     const log = ({ message }: LogRecord): void => void (message === "connected" && links.push(message));
     const client = await connected(context, { endpoints: [address], ...INLINE, auth: APP_LOGIN, log });
     const next = batchesOf(client.watch("app/n"));
     const writes: Promise<number>[] = [];
-    // Each round sets the password again, which ends the tokens while writes are under way.
+    // Each round resets the password, which invalidates the tokens while writes are in flight.
     for (let round = 0; round < 5; round++) {
       const before = links.length;
       const changed = auth.changePassword("app", "right");
@@ -57,7 +60,7 @@ describe("connect() with auth on", { timeout: 120_000 }, () => {
     for (const at of writes.keys()) assert.equal((await next()).revision, createRevision + at);
   });
 
-  test("a client goes on when it turns auth on and off itself, and when it sets its own password", async (context) => {
+  test("a client keeps working when it enables or disables auth, or sets its own password", async (context) => {
     const { address, auth } = await startServedWithUsers(context, APP_KEYS);
     await auth.disable();
     const client = await connected(context, { endpoints: [address], ...INLINE, auth: ROOT_LOGIN });
@@ -70,7 +73,7 @@ describe("connect() with auth on", { timeout: 120_000 }, () => {
     }
   });
 
-  test("after a change of its password a client is told UNAUTHENTICATED, and it works again with the old one", async (context) => {
+  test("a client gets UNAUTHENTICATED after its password changes, and recovers when the old one is restored", async (context) => {
     const { address, auth } = await startServedWithUsers(context, APP_KEYS);
     const client = await connected(context, { endpoints: [address], ...INLINE, auth: APP_LOGIN });
     const watch = client.watch("app/k");
@@ -87,7 +90,7 @@ describe("connect() with auth on", { timeout: 120_000 }, () => {
     while (!(await client.put("app/k", "").then(Boolean, () => false))) await sleep(50);
   });
 
-  test("a watch, a lock and the wait for a lock end when their right is taken, and other leases stay", async (context) => {
+  test("a watch, a lock and a lock wait end when their permission is revoked, and other leases survive", async (context) => {
     const { address, auth } = await startServedWithUsers(context, APP_KEYS);
     const client = await connected(context, { endpoints: [address], ...INLINE, auth: APP_LOGIN });
     const watch = client.watch(APP_KEYS, { only: "deletes" });
@@ -101,7 +104,7 @@ describe("connect() with auth on", { timeout: 120_000 }, () => {
     assert.equal(lease.signal.aborted, false);
   });
 
-  test("a stream whose token is bad is ended, also if its client ignores the notice", async (context) => {
+  test("a stream with an invalid token is closed even if its client ignores the notice", async (context) => {
     const { auth, client: wire } = await startServedWithUsers(context, APP_KEYS);
     const { token } = await wire.call("etcdserverpb.Auth", "Authenticate", { name: "app", password: "right" });
     const stream = wire.rpc.stream(clientMethod("d_engine.remote.Remote", "Calls"), { headers: ["token", token] });
@@ -115,7 +118,7 @@ describe("connect() with auth on", { timeout: 120_000 }, () => {
   });
 });
 
-test("the thread that renews leases logs in again while the application is blocked", { timeout: 60_000 }, async (context) => {
+test("the lease renewal thread reauthenticates while the application is blocked", { timeout: 60_000 }, async (context) => {
   const flags = ["--bcrypt-cost", "4", "--auth-token-ttl", "1", "--auth-token-ends-streams"];
   const { addresses: endpoints } = await Servers.start(context, "ours", 1, { flags: () => flags });
   const messages: string[] = [];

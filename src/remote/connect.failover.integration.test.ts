@@ -1,4 +1,4 @@
-/** connect() to servers in processes of their own, which are killed and stopped. */
+/** Tests connect() against server processes that are killed and stopped. */
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
@@ -7,7 +7,7 @@ import { Servers } from "../server/test/servers.ts";
 import { block, connected } from "./test/clients.ts";
 import { checkFailover } from "./test/failover.ts";
 
-test("a client finds the cluster from one endpoint, and goes on when leaders hang or die", (context) =>
+test("a client discovers the cluster from one endpoint and continues when leaders hang or die", (context) =>
   checkFailover(context, "ours"));
 
 test("a lease is renewed while its application is blocked, but not inline, and not beyond appLagMsMax", async (context) => {
@@ -24,7 +24,7 @@ test("a lease is renewed while its application is blocked, but not inline, and n
   assert.ok(!messages.includes("the connection is lost"), "a client does not take its own absence for silence");
 });
 
-test("d-engine/client loads no node and no server, starts a thread only for a lease, and lets the process end", async (context) => {
+test("d-engine/client loads no node or server, starts a thread only for a lease, and lets the process exit", async (context) => {
   const { addresses } = await Servers.start(context, "ours", 1);
   const hook = `import { writeSync } from "node:fs"; export const load = (url, context, next) => (writeSync(1, url + "\\n"), next(url, context));`;
   const run = (program: string): string => {

@@ -1,4 +1,4 @@
-/** connect() over real sockets, to servers in this process. */
+/** Tests connect() over real sockets against in-process servers. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { cpSync, mkdtempSync, rmSync } from "node:fs";
@@ -27,7 +27,7 @@ function temporaryDirectory(context: TestContext): string {
   return directory;
 }
 
-/** Returns the address of a port that accepts connections and says nothing. */
+/** Returns the address of a port that accepts connections but never responds. */
 async function hungEndpoint(context: TestContext, sockets: Socket[] = []): Promise<string> {
   const server = createServer((socket) => sockets.push(socket.on("error", () => {}))).listen(0, "127.0.0.1");
   context.after(() => {
@@ -38,7 +38,7 @@ async function hungEndpoint(context: TestContext, sockets: Socket[] = []): Promi
   return `127.0.0.1:${(server.address() as AddressInfo).port}`;
 }
 
-test("connect() refuses bad options, and shows no secret in its errors", async () => {
+test("connect() rejects invalid options without leaking secrets in its errors", async () => {
   const endpoints = ["127.0.0.1:1"];
   const auths = ["secret", { username: "u" }, { token: "secret\n" }, { token: "secret", password: "secret" }, null];
   const more = [
@@ -64,7 +64,7 @@ test("connect() refuses bad options, and shows no secret in its errors", async (
   }
 });
 
-test("connect() passes over dead and hung endpoints, and names each if none answers", async (context) => {
+test("connect() skips dead and hung endpoints, and names each if none responds", async (context) => {
   const endpoints = [await hungEndpoint(context), `127.0.0.1:${(await freePorts(1))[0]}`, await hungEndpoint(context)];
   const failed = { code: "UNAVAILABLE", details: { reason: "noEndpoint" }, message: /(?=.*ECONNREFUSED)(?=.*within 200 ms)/ };
   await assert.rejects(connect({ endpoints, connectTimeoutMs: 200 }), failed);
@@ -80,7 +80,7 @@ test("connect() passes over dead and hung endpoints, and names each if none answ
   assert.ok(performance.now() - begun < PATIENT.connectTimeoutMs);
 });
 
-test("an error through connect() has the stack of its caller", async (context) => {
+test("an error through connect() has its caller's stack", async (context) => {
   const { address } = await startServed(context, {}, INLINE);
   for (const protocol of ["auto", "etcd"] as const) {
     const client = await connected(context, { endpoints: [address], protocol, ...PATIENT });
@@ -122,7 +122,7 @@ test("writes are applied once over cut and half-open connections, and the given 
   assert.ok(relay.dials >= 4);
 });
 
-test("long answers, and requests that are too long for the server, leave the connection as it is", async (context) => {
+test("large responses and oversized requests leave the connection intact", async (context) => {
   const { address: direct } = await startServed(context, { requestBytesMax: 200_000 }, INLINE);
   const { relay, address } = await relayed(context, direct);
   const messages: string[] = [];
@@ -182,7 +182,7 @@ for (const [way, protocol] of [
   });
 }
 
-test("a client with TLS never dials a discovered address without it, and trusts only its authority", async (context) => {
+test("a TLS client never dials a discovered address in plaintext, and trusts only its CA", async (context) => {
   const { ca, cert, key } = MEMBER_TLS as { ca: string; cert: string; key: string };
   const { address: direct, engine } = await startServed(context, { tls: { ca, cert, key, requireClientCert: true } }, INLINE);
   const [plain, secure]: [Socket[], Socket[]] = [[], []];
@@ -213,7 +213,7 @@ test("another cluster at a discovered address is not used", async (context) => {
   assert.equal(await stranger.engine.get("k"), undefined);
 });
 
-test("if the cluster has no room for a session, a write is sent once and never again", async (context) => {
+test("if the cluster has no capacity for a session, a write is sent once and never retried", async (context) => {
   const { address: direct, engine } = await startServed(context, {}, INLINE);
   const open = (window: number): Promise<unknown> =>
     internalsOf(engine)!.context.command({ signal: undefined, timeoutMs: 30_000 }, (batch) =>
@@ -232,7 +232,7 @@ test("if the cluster has no room for a session, a write is sent once and never a
   assert.equal(await client.increment("n"), 3);
 });
 
-test("a server whose answers make no sense fails calls, and not the process", async (context) => {
+test("malformed server responses fail calls, not the process", async (context) => {
   const { client: wire, server } = await startServed(context, {}, INLINE);
   const real = wire.stream("d_engine.remote.Remote", "Calls");
   real.send({ hello: 0 });
@@ -254,7 +254,7 @@ test("a server whose answers make no sense fails calls, and not the process", as
     await assert.rejects(client.get("k"), (error) => EngineError.is(error) && error.code !== "CLOSED", kind);
     await client.close();
   }
-  // This object throws when it is used as a text or as a number.
+  // This object throws when coerced to a string or number.
   const odd = { toString: 0 };
   for (const field of ["memberId", "ready", "featureLevel", "name", "messageBytesMax", "leaderlessMs"]) {
     fieldsFor = () => JSON.stringify(JSON.parse(greeting.fields), (name, value: unknown) => (name === field ? odd : value));

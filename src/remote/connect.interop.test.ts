@@ -1,4 +1,4 @@
-/** Failover and auth of connect() against real etcd servers. */
+/** Tests connect() failover and auth against real etcd servers. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Servers } from "../server/test/servers.ts";
@@ -11,7 +11,7 @@ import { skipWithout } from "../server/test/wire.ts";
 if (TESTED_ETCDS.length === 0) test("connect() to etcd", { skip: skipWithout() });
 
 for (const { version, program } of TESTED_ETCDS) {
-  test(`a client finds the cluster from one endpoint, and goes on when leaders hang or die: etcd ${version}`, (context) =>
+  test(`a client discovers the cluster from one endpoint and continues when leaders hang or die: etcd ${version}`, (context) =>
     checkFailover(context, program));
 
   test(`client.auth changes the users and roles of a real etcd: ${version}`, async (context) => {

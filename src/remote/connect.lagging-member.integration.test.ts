@@ -10,11 +10,11 @@ import { batchesOf, connected } from "./test/clients.ts";
 /** Longer than a member lets a call wait for its leader. */
 const STRANDED_MS = 10_000;
 
-test("a watch and a view survive a stay on a member that has not caught up", { timeout: 120_000 }, async (context) => {
+test("a watch and a view survive a period on a member that has not caught up", { timeout: 120_000 }, async (context) => {
   const { leader, lagging, nowhere } = await freeAddresses(["leader", "lagging", "nowhere"]);
   const directory = temporaryDirectory(context);
   const a = await Engine.open({ dataDir: `${directory}/a`, name: "a", peer: { listen: leader! } });
-  // The leader admits this member, but cannot reach it to send the log.
+  // The leader admits this member but cannot reach it to send the log.
   const peer = { listen: lagging!, advertise: nowhere! };
   const b = await Engine.open({ dataDir: `${directory}/b`, name: "b", peer, join: [leader!] });
   try {
@@ -28,12 +28,12 @@ test("a watch and a view survive a stay on a member that has not caught up", { t
     const watch = client.watch({ prefix: "flags/" });
     await watch.ready();
     const event = batchesOf(watch)();
-    event.catch(() => {}); // It is awaited below.
+    event.catch(() => {}); // Awaited below.
 
     const other = await serve(b, { listen: second! });
     await server.close({ timeoutMs: 0 });
     await until(() => member === b.memberId, 60_000);
-    // Nothing is to happen in this time, so there is no condition to wait for.
+    // Nothing should happen during this time, so there is no condition to poll for.
     await new Promise((resolve) => setTimeout(resolve, STRANDED_MS));
     const { revision } = await a.put("flags/a", "on");
     server = await serve(a, { listen: first! });

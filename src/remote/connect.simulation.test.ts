@@ -1,4 +1,4 @@
-/** The remote client in virtual time, where the moment of each fault can be chosen. */
+/** Tests the remote client in virtual time, where each fault can be timed precisely. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import type { Client, ConnectOptions, WatchBatch } from "../index.ts";
@@ -12,10 +12,10 @@ const NODES = ["n1", "n2", "n3"];
 interface Scene {
   readonly cluster: TestCluster;
   readonly client: Client;
-  /** The name of the leader, to which the client is linked, and those of the others. */
+  /** The names of the leader, to which the client is connected, and of the followers. */
   readonly leader: string;
   readonly followers: readonly string[];
-  /** Resolves with the virtual milliseconds until the promise has resolved. */
+  /** Resolves with the virtual milliseconds that the promise took to resolve. */
   timed(promise: Promise<unknown>): Promise<number>;
 }
 
@@ -35,7 +35,7 @@ async function begin(context: TestContext, options: Omit<ConnectOptions, "endpoi
   return { cluster, client, leader, followers: NODES.filter((name) => name !== leader), timed };
 }
 
-test("each write through connect() is applied once, and watches miss nothing, while answers and leaders are lost", async () => {
+test("each write through connect() is applied once, and watches miss nothing, while responses and leaders are lost", async () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
     const connections = await simulate(seed).catch((cause: unknown) => Promise.reject(new Error(`seed ${seed}`, { cause })));
     assert.ok(connections > 4, `seed ${seed} has broken too few connections`);
@@ -58,14 +58,14 @@ const CANARIES = {
 };
 
 for (const [name, canary] of Object.entries(CANARIES)) {
-  test(`the planted bug is found: ${name}`, async (context) => {
+  test(`detects the mutant: ${name}`, async (context) => {
     const built = await buildSimulator<typeof simulate>([canary], "remote/test/counting-simulation.ts");
     context.after(() => built.close());
     await assert.rejects(built.simulate(1), canary.found);
   });
 }
 
-test("a client follows the leader, and its writes keep their order meanwhile", async (context) => {
+test("a client follows the leader, and its writes stay in order meanwhile", async (context) => {
   const { cluster, client, followers } = await begin(context);
   const { memberId } = cluster.engine(followers[0]!);
   const moved = client.cluster.moveLeader(memberId);
@@ -80,7 +80,7 @@ test("a client follows the leader, and its writes keep their order meanwhile", a
   assert.equal((await client.maintenance.status()).memberId, memberId);
 });
 
-test("a member that hangs costs a call at most the connect timeout, even if a second one hangs too", async (context) => {
+test("a hung member delays a call by at most the connect timeout, even if a second one hangs too", async (context) => {
   const { cluster, client, leader, followers, timed } = await begin(context);
   for (const name of [leader, followers[0]!]) cluster.link(name, "c1", "cut");
   assert.ok((await timed(client.increment("n"))) <= 2_000);
@@ -88,7 +88,7 @@ test("a member that hangs costs a call at most the connect timeout, even if a se
   assert.equal((await client.get("n"))?.text(), "2");
 });
 
-test("a watch on a half-open connection goes on elsewhere within silenceMsMax", async (context) => {
+test("a watch on a half-open connection resumes elsewhere within silenceMsMax", async (context) => {
   const { cluster, client, leader, timed } = await begin(context, { silenceMsMax: 3_000 });
   const watch = client.watch("k");
   await watch.ready();
@@ -99,7 +99,7 @@ test("a watch on a half-open connection goes on elsewhere within silenceMsMax", 
   assert.equal((await next).value.revision, revision);
 });
 
-test("a watch sees its client's next write, even if the link breaks before it is registered", async (context) => {
+test("a watch sees its client's next write, even if the connection breaks before it is registered", async (context) => {
   const { cluster, client, leader } = await begin(context);
   cluster.link(leader, "c1", "cut");
   const watch = client.watch("k");
@@ -108,7 +108,7 @@ test("a watch sees its client's next write, even if the link breaks before it is
   assert.deepEqual([value.kind, value.revision], ["events", revision]);
 });
 
-test("a reset, a large revision and a scan go on in the middle at another member", async (context) => {
+test("a reset, a large revision and a scan resume midway on another member", async (context) => {
   const { cluster, client, leader } = await begin(context);
   const keys = Array.from({ length: 50 }, (_, i) => `big/${100 + i}`);
   await Promise.all(keys.map((key) => client.put(key, "x".repeat(100_000))));
@@ -133,7 +133,7 @@ test("a reset, a large revision and a scan go on in the middle at another member
   assert.deepEqual(seen, keys);
 });
 
-test("a member that is behind is not taken for a restore, and never shows the client older data", async (context) => {
+test("a lagging member is not mistaken for a restore, and never serves the client older data", async (context) => {
   const { cluster, client, leader, followers } = await begin(context, { timeoutMs: 20_000 });
   const [behind, other] = followers as [string, string];
   const batches = client.watch("k", { progressMs: 0 })[Symbol.asyncIterator]();
@@ -149,7 +149,7 @@ test("a member that is behind is not taken for a restore, and never shows the cl
   assert.equal((await batches.next()).value.kind, "events");
 });
 
-test("a remote lease outlives a failover, and is lost before its key goes if the client is cut off", async (context) => {
+test("a remote lease survives a failover, and a partitioned client loses it before its key is deleted", async (context) => {
   const { cluster, client, leader, followers } = await begin(context);
   const lease = await client.lease({ ttlMs: 6_000 });
   await client.put("k", "v", { lease });
@@ -161,7 +161,7 @@ test("a remote lease outlives a failover, and is lost before its key goes if the
   assert.ok(lease.signal.aborted);
 });
 
-test("without a majority or an endpoint, remote calls fail at once with UNAVAILABLE", async (context) => {
+test("without a quorum or an endpoint, remote calls fail fast with UNAVAILABLE", async (context) => {
   const { cluster, client, leader, followers, timed } = await begin(context);
   for (const name of followers) await cluster.crash(name);
   await assert.rejects(client.put("k", "v"), { code: "TIMEOUT", mayHaveApplied: true });
@@ -181,7 +181,7 @@ test("without a majority or an endpoint, remote calls fail at once with UNAVAILA
   assert.equal((await client.get("k"))?.text(), "patient");
 });
 
-test("a call can wait longer than a member does, and a write works after the session has run out", async (context) => {
+test("a call can wait longer than a member does, and a write succeeds after the session expires", async (context) => {
   const { cluster, client } = await begin(context);
   const { revision } = await client.put("k", "1");
   const read = client.get("k", { minRevision: revision + 1, timeoutMs: 200_000 });
@@ -190,7 +190,7 @@ test("a call can wait longer than a member does, and a write works after the ses
   assert.equal((await read)?.text(), "2");
 });
 
-test("a write whose session has ended before it could be sent again says that it may have applied", async (context) => {
+test("a write whose session expires before it can be resent reports that it may have been applied", async (context) => {
   const { cluster, client } = await begin(context);
   for (const name of NODES) cluster.link(name, "c1", "cut");
   const counted = assert.rejects(client.increment("n", 1, { timeoutMs: 200_000 }), { code: "REFUSED", mayHaveApplied: true });
@@ -200,7 +200,7 @@ test("a write whose session has ended before it could be sent again says that it
   assert.equal(await client.increment("n"), 2);
 });
 
-test("close() of a remote client releases its locks, and ends its calls even if nobody answers", async (context) => {
+test("closing a remote client releases its locks and ends its calls, even if no server responds", async (context) => {
   const { cluster, client, leader, timed } = await begin(context);
   await client.lock("l", { ttlMs: 60_000 });
   const last = client.put("k", "v");
@@ -217,7 +217,7 @@ test("close() of a remote client releases its locks, and ends its calls even if 
   await unanswered;
 });
 
-test("a remote client changes the members, and can remove the one to which it is linked", async (context) => {
+test("a remote client can change membership, including removing the member that it is connected to", async (context) => {
   const { cluster, client, leader } = await begin(context);
   const { id } = await client.cluster.add({ peerAddress: "n4:7000", role: "learner" });
   assert.equal(

@@ -1,4 +1,4 @@
-/** Runs the promises of every client through connect() to this package's server. */
+/** Runs the client conformance suite through connect() against this package's server. */
 import { describe, test } from "node:test";
 import { clientSuite } from "../client/test/client-suite.ts";
 import { startServed } from "../server/test/wire.ts";
@@ -18,7 +18,7 @@ describe("connect() to this package's server", () => {
   }
 });
 
-/** The cases that compact, hash, back up or list all leases, by the beginning of their names. */
+/** Name prefixes of the cases that compact, hash, back up or list all leases. */
 const FOR_ROOT: readonly string[] = [
   "after a compaction",
   "the hash of a revision",
@@ -28,7 +28,7 @@ const FOR_ROOT: readonly string[] = [
   "invalid options of a lease",
 ];
 
-describe("connect() to this package's server, as a user while auth is on", { concurrency: 4 }, () => {
+describe("connect() to this package's server, as a user with auth enabled", { concurrency: 4 }, () => {
   for (const { name, run } of clientSuite) {
     test(name, { timeout: 60_000 }, async (context) => {
       const { address } = await startServedWithUsers(context, { all: true });

@@ -7,16 +7,14 @@ import { Servers } from "../server/test/servers.ts";
 import { connected, QUICK_ETCD, TESTED_ETCDS } from "./test/clients.ts";
 import { skipWithout } from "../server/test/wire.ts";
 
-/** The cases that need what etcd cannot do, by the beginning of their names. Each must be refused. */
+/** Name prefixes of the cases that need features etcd lacks. Each must be rejected. */
 const LACKING: Readonly<Record<string, string>> = {
   "status() returns": "maintenance.status",
   "the hash of a revision": "maintenance.hash",
   "a backup has everything": "maintenance.backup",
   "a key with a time to live": "ttlMs of a key",
 };
-/**
- * Debian's etcd 3.4.23 lacks more, because its answers to requests for progress cannot be trusted.
- */
+/** Debian's etcd 3.4.23 lacks more, because its responses to progress requests are unreliable. */
 const LACKING_IN_3_4 = {
   ...LACKING,
   "a watch reports its progress": "watch.requestProgress",
@@ -28,7 +26,7 @@ if (TESTED_ETCDS.length === 0) test("connect() to etcd", { skip: skipWithout() }
 for (const { version, program } of TESTED_ETCDS) {
   test(`connect() to etcd ${version}`, async (context) => {
     const { addresses } = await Servers.start(context, program, 1, { flags: () => [...QUICK_ETCD, "--unsafe-no-fsync"] });
-    // An etcd has no counters. etcd-link.interop.test.ts shows that they are refused.
+    // etcd has no counters. etcd-link.interop.test.ts checks that they are rejected.
     for (const { name, run } of clientSuite.filter((each) => !counterSuite.includes(each))) {
       await context.test(name, { timeout: 60_000 }, async (context) => {
         const client = await connected(context, {

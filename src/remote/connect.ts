@@ -9,7 +9,7 @@ import type { ConnectOptions, RemoteClient } from "./options.ts";
  * (not counting DNS lookups) or `waitForServerMs`, whichever is longer.
  */
 export async function connect(options: ConnectOptions | string): Promise<RemoteClient> {
-  // An application that only embeds an engine does not load HTTP/2 and gRPC.
+  // Imported lazily, so that applications that only embed an engine do not load HTTP/2 and gRPC.
   const { connectOverNetwork } = await import("./network-client.ts");
   return await connectOverNetwork(options);
 }

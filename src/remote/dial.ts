@@ -1,4 +1,4 @@
-/** Makes links over real connections. The first server that answers decides the protocol for good. */
+/** Opens network connections to members. The first server to respond fixes the protocol permanently. */
 import { clientMethod } from "../api/codec/client-methods.ts";
 import { EngineError, messageOf } from "../errors.ts";
 import type { Clock } from "../host/clock.ts";
@@ -39,7 +39,7 @@ export function createDial(settings: ConnectSettings, credentials: Credentials, 
     try {
       const link = await open(channel, options);
       protocol ??= link.protocol;
-      // A write that has numbers must never be sent again in a protocol that has none.
+      // A write with sequence numbers must never be retried over a protocol without deduplication.
       if (link.protocol !== protocol) throw noEndpoint(`it does not speak the protocol of ${protocol}`);
       return link;
     } catch (error) {
@@ -49,7 +49,7 @@ export function createDial(settings: ConnectSettings, credentials: Credentials, 
   };
 }
 
-/** Rejects with the RpcError of the stream. The channel can still be used then. */
+/** Rejects with the stream's RpcError, in which case the channel remains usable. */
 async function openOwn(channel: Channel, options: DialOptions): Promise<MemberLink> {
   let isLinked = false;
   const open = (listener: CallStreamListener): CallStream => {

@@ -1,4 +1,7 @@
-/** d-engine/client: connect() alone, for processes that embed no engine. It has all types of d-engine. */
+/**
+ * d-engine/client: only connect(), for processes that do not embed an engine. Re-exports all of
+ * d-engine's types.
+ */
 export type * from "../index.ts";
 export { connect } from "./connect.ts";
 export { EngineError } from "../errors.ts";

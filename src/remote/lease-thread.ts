@@ -1,4 +1,4 @@
-/** Starts the thread that renews the leases of a remote client (lease-worker.ts). */
+/** Starts a remote client's lease renewal thread (lease-worker.ts). */
 // oxlint-disable-next-line no-restricted-imports -- this file starts the thread
 import { Worker } from "node:worker_threads";
 import { checkThreadFile, leaseThreadFile } from "../thread-files.ts";
@@ -17,7 +17,7 @@ export function startLeaseThread(
 ): RenewalThread {
   const file = leaseThreadFile();
   checkThreadFile(file, "thread");
-  // A function cannot be sent to a thread. So this thread calls it, and passes each token on.
+  // A function cannot be sent to a worker, so this thread calls it and forwards each token.
   const plainAuth = auth !== undefined && "token" in auth ? { token: credentials.token ?? "" } : auth;
   const start: LeaseWorkerStart = { version: VERSION, settings: { ...settings, auth: plainAuth }, addresses };
   const worker = new Worker(file, { workerData: start, execArgv: [], env: {}, name: "d-engine leases" });
@@ -37,7 +37,7 @@ export function startLeaseThread(
     stop: () => {
       credentials.onToken = undefined;
       worker.off("exit", onExit).removeAllListeners("message");
-      worker.terminate().catch(() => {}); // Nobody waits for the thread any more.
+      worker.terminate().catch(() => {}); // Nothing waits for the thread anymore.
     },
   };
 }

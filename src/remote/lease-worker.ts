@@ -1,6 +1,6 @@
 /**
- * The entry point of the thread that renews the leases of a remote client. It has a connection of
- * its own, and follows the leader by itself. So it needs nothing of the application's thread.
+ * Entry point of a remote client's lease renewal thread. It has its own connection and tracks the
+ * leader itself, so it does not depend on the application's thread.
  */
 // oxlint-disable-next-line no-restricted-imports -- this file is the thread
 import { parentPort, workerData } from "node:worker_threads";
@@ -17,11 +17,11 @@ import { Renewals } from "./renewals.ts";
 import { Addresses } from "./routing/addresses.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
 
-/** The data with which the thread is started. */
+/** The thread's workerData. */
 export interface LeaseWorkerStart {
   readonly version: string;
   readonly settings: Omit<ConnectSettings, "log" | "signal">;
-  /** All that the client knows by now. The given endpoints may be gone. */
+  /** All addresses that the client knows so far. The configured endpoints may be gone. */
   readonly addresses: readonly string[];
 }
 

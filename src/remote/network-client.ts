@@ -1,4 +1,4 @@
-/** Gives a remote client the real clock, real sockets, and a thread for its leases. */
+/** Wires a remote client to the real clock, real sockets and a lease renewal thread. */
 import type { Clock, Timer } from "../host/clock.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";

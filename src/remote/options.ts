@@ -22,20 +22,20 @@ export interface RemoteClient extends Client {
   unref(): this;
 }
 
-/** The option `tls` of connect(). Files are read again for each new connection. */
+/** The `tls` option of connect(). Files are reread for each new connection. */
 export interface ConnectTlsOptions {
-  /** The authority of the servers' certificates, as a path or PEM. Default: those that Node.js trusts. */
+  /** The CA for verifying server certificates, as a path or PEM. Default: the CAs that Node.js trusts. */
   readonly ca?: string | Uint8Array | undefined;
-  /** The certificate that this client shows, and its key. Each is a path or PEM. */
+  /** The client certificate and its key, each as a path or PEM. */
   readonly cert?: string | Uint8Array | undefined;
   readonly key?: string | Uint8Array | undefined;
-  /** The name in the servers' certificates, if it is not the host of their address. */
+  /** The name to expect in server certificates, if it differs from the host in the address. */
   readonly serverName?: string | undefined;
 }
 
 /**
- * The option `auth` of connect(). A function for tokens is called again when half of the time of a
- * JWT is over, every minute for any other token, and whenever a server refuses the token.
+ * The `auth` option of connect(). A token function is called again halfway through a JWT's
+ * lifetime, every minute for other tokens, and whenever a server rejects the token.
  */
 export type ConnectAuthOptions =
   | { readonly username: string; readonly password: string }
@@ -47,32 +47,38 @@ export interface ConnectOptions {
    * that answers is enough, because it tells the others. These always stay in use.
    */
   readonly endpoints: readonly string[];
-  /** Turns TLS on for addresses without a scheme. With TLS, no member is ever dialled without it. */
+  /** Enables TLS for addresses without a scheme. With TLS, no member is ever dialed in plaintext. */
   readonly tls?: ConnectTlsOptions | true | undefined;
   readonly auth?: ConnectAuthOptions | undefined;
-  /** With "auto", the default, etcd's protocol is used only if the first server lacks d-engine's. */
+  /**
+   * With "auto", the default, etcd's protocol is used only if the first server does not support
+   * d-engine's.
+   */
   readonly protocol?: "auto" | "etcd" | undefined;
-  /** The consistency of reads that do not say. The default is "linearizable". */
+  /** Consistency of reads that do not specify one. Default: "linearizable". */
   readonly consistency?: Consistency | undefined;
-  /** How long an endpoint may take to answer, and how long a hung one may hold up a call. Default: 2,000. */
+  /** How long an endpoint may take to respond, and how long a hung one may delay a call. Default: 2,000. */
   readonly connectTimeoutMs?: number | undefined;
   /** How long connect() keeps retrying while no server is up, or Infinity. Default: 0, which means `connectTimeoutMs`. */
   readonly waitForServerMs?: number | undefined;
   /** Aborts connect(), which then rejects with ABORTED. It has no effect on a client that has connected. */
   readonly signal?: AbortSignal | undefined;
-  /** How long a call may take if it does not say. The default is 5,000. */
+  /** Timeout for calls that do not specify one. Default: 5,000. */
   readonly timeoutMs?: number | undefined;
-  /** An idle connection is replaced if nothing arrives for this long, despite pings. Default: 5,000. */
+  /** An idle connection is replaced if nothing is received for this long, despite pings. Default: 5,000. */
   readonly silenceMsMax?: number | undefined;
-  /** With "worker", the default, the first lease starts a thread for renewals. With "inline", none starts. */
+  /**
+   * With "worker", the default, the first lease starts a renewal thread. With "inline", no thread
+   * is started.
+   */
   readonly thread?: "worker" | "inline" | undefined;
-  /** Gets a record for each change of connection or leader. Without it, nothing is printed. */
+  /** Receives a record for each connection or leader change. Without it, nothing is logged. */
   readonly log?: ((record: LogRecord) => void) | undefined;
 }
 
-/** The options with their defaults. */
+/** Validated options with defaults applied. */
 export interface ConnectSettings {
-  /** Each has a scheme that says whether it uses TLS. */
+  /** Each has a scheme, which determines whether it uses TLS. */
   readonly endpoints: readonly string[];
   readonly tls: ConnectTlsOptions;
   readonly auth: ConnectAuthOptions | undefined;
@@ -84,7 +90,7 @@ export interface ConnectSettings {
   readonly timeoutMs: number;
   readonly silenceMsMax: number;
   readonly thread: "worker" | "inline";
-  /** It never throws. */
+  /** Never throws. */
   readonly log: (record: LogRecord) => void;
 }
 
@@ -161,7 +167,7 @@ function checkedTls(tls: ConnectTlsOptions): ConnectTlsOptions {
   return { ca, cert, key, serverName };
 }
 
-/** The error never shows what was given, because that is secret. */
+/** The error never includes the value, which is secret. */
 function checkedAuth(auth: ConnectAuthOptions): ConnectAuthOptions {
   if (typeof auth === "object" && auth !== null) {
     checkOptions(auth, KNOWN_AUTH, "auth");

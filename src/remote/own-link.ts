@@ -1,4 +1,7 @@
-/** A link in this package's own protocol (api/proto/d_engine_remote.proto). It knows no sockets. */
+/**
+ * A member connection that speaks d-engine's own protocol (api/proto/d_engine_remote.proto),
+ * independent of sockets.
+ */
 import { STREAM_WAIT_MS_MAX, unpackAnswer, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "../api/remote/protocol.ts";
 import type { MessageInit, ProtoMessage } from "../api/schema/messages.ts";
 import { BATCH_PREFIX_BYTES, readBatchSession } from "../core/batch.ts";
@@ -13,12 +16,12 @@ import { LinkOutput, noEndpoint, type DialOptions, type LinkListener, type Membe
 
 type Request = MessageInit<"d_engine.remote.Request">;
 
-/** A request has at most this many bytes besides its packed part. */
+/** Maximum size of a request excluding its packed payload. */
 export const REQUEST_HEAD_BYTES = 128;
 
-/** The stream below the link. */
+/** The underlying stream. */
 export interface CallStream {
-  /** This number changes whenever something arrives, also a part of a message. */
+  /** Changes whenever anything is received, even part of a message. */
   readonly heard: number;
   send(request: Request): void;
   close(): void;
@@ -29,7 +32,7 @@ export interface CallStreamListener {
   onEnd(error: EngineError): void;
 }
 
-/** Resolves when the member has greeted. Rejects with the error with which the stream ends. */
+/** Resolves once the handshake completes. Rejects with the error that ends the stream. */
 export function openOwnLink(open: (listener: CallStreamListener) => CallStream, options: DialOptions): Promise<MemberLink> {
   return new Promise((resolve, reject) => {
     const link: OwnLink = new OwnLink(open, options, () => resolve(link));
@@ -40,7 +43,7 @@ export function openOwnLink(open: (listener: CallStreamListener) => CallStream, 
 
 class OwnLink implements MemberLink, CallStreamListener {
   readonly protocol = "d-engine";
-  /** The greeting sets both, before anybody gets the link. */
+  /** Both are set by the handshake, before the connection is handed out. */
   limits!: MemberLimits;
   status!: NodeStatus;
   revision = 0;
@@ -71,7 +74,7 @@ class OwnLink implements MemberLink, CallStreamListener {
     const bytes = ((write?.commands ?? read?.keys ?? range?.txn ?? txn ?? watch?.start)?.length ?? 0) + (watch?.end?.length ?? 0);
     const { messageBytesMax } = this.limits;
     if (bytes + REQUEST_HEAD_BYTES <= messageBytesMax) return this.#stream.send(request);
-    // The server would end the whole stream.
+    // Fail locally, because the server would terminate the whole stream.
     const error = toWire(invalidArgument("request", `the server takes at most ${messageBytesMax} bytes at once`));
     queueMicrotask(() => this.#output.answer({ kind: "failed", call: id!, error }));
   }
@@ -107,7 +110,7 @@ class OwnLink implements MemberLink, CallStreamListener {
   }
 }
 
-/** Throws if a part is missing that is used later, where nobody could catch the error. */
+/** Validates the fields up front, because they are used later where an error could not be caught. */
 function checkedStatus(status: NodeStatus): NodeStatus {
   const { state, members } = status;
   if (
@@ -135,7 +138,7 @@ function waitMsOf({ timeoutMs }: { readonly timeoutMs: number }): number {
 }
 
 function requestOf(call: ToNode): Request {
-  // A resumed watch gives credit only for itself.
+  // A resumed watch sends credit only for itself.
   if (call.kind === "watchCredit") return { id: call.watches[0], credit: call.bytes[0] };
   if (call.kind === "watchProgress") return { id: call.watch, progress: true };
   const id = "call" in call ? call.call : 0;
@@ -177,7 +180,7 @@ function bodyOf(call: ToNode): Request {
     case "changeMember":
       return { change: { ...call.change, peer_address: "peerAddress" in call.change ? call.change.peerAddress : "" } };
     default:
-      // These have no arguments: members, leases, inspect and cancel.
+      // The calls without arguments: members, leases, inspect and cancel.
       return { [call.kind]: true };
   }
 }

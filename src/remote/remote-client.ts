@@ -1,6 +1,7 @@
 /**
- * Puts a remote client together. It is the embedded engine's own client, whose port leads to a
- * router instead of a node. So both check, pack, batch and unpack their calls with the same code.
+ * Assembles a remote client from the embedded engine's own client, with its port connected to a
+ * router instead of a node. Both therefore share the code that validates, packs, batches and
+ * unpacks calls.
  */
 import { CLIENT_SESSION, type MemberLimits } from "../api/remote/protocol.ts";
 import { AuthCalls } from "../client/auth/auth-calls.ts";
@@ -25,12 +26,12 @@ import type { Dial, MemberLink } from "./routing/link.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
 
 const CLOSE_TIMEOUT_MS = 10_000;
-/** close() waits this long for the answers to calls that are under way. */
+/** How long close() waits for responses to in-flight calls. */
 const DRAIN_MS = 1_000;
 /** How long the first DNS lookups may take before `connectTimeoutMs` starts anyway. */
 const LOOKUP_MS_MAX = 30_000;
 
-/** All that a remote client knows of the world. */
+/** A remote client's injected environment. */
 export interface RemoteHost {
   readonly clock: Clock;
   /** The clock of locks and jobs, whose timers keep the process alive as those of an engine do. Default: `clock`. */
@@ -41,18 +42,18 @@ export interface RemoteHost {
   readonly resolved?: Promise<unknown>;
   /** Sets whether the client keeps the process alive. */
   keepAlive?(isOn: boolean): void;
-  /** Starts the thread that renews leases. Without it, they are renewed in the caller's thread. */
+  /** Starts the lease renewal thread. If omitted, leases are renewed on the caller's thread. */
   readonly startThread?: ((addresses: readonly string[], events: RenewalThreadEvents) => RenewalThread) | undefined;
-  /** Is called when the client has ended, or could not connect. */
+  /** Called when the client has closed or has failed to connect. */
   close(): void;
 }
 
-/** Settles as connect() does. */
+/** Settles like connect(). */
 export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): Promise<RemoteClient> {
   return new Promise((resolve) => void new RemotePort(settings, host, resolve));
 }
 
-/** The engine's client takes this for its node. */
+/** Stands in for the node behind the engine's client. */
 class RemotePort implements NodePort, RouterListener {
   readonly #settings: ConnectSettings;
   readonly #host: RemoteHost;
@@ -61,7 +62,7 @@ class RemotePort implements NodePort, RouterListener {
   readonly #renewals: Renewals;
   /** Runs when connect() has waited long enough. It is undefined once connect() has settled. */
   #connecting: Timer | undefined;
-  /** Is undefined until the first link is there. */
+  /** Undefined until the first connection is established. */
   #engine: LocalEngine | undefined;
   #problem: EngineError | undefined;
   #isLate = false;
@@ -150,7 +151,7 @@ class RemotePort implements NodePort, RouterListener {
     engine.receive({ kind: "status", status: link.status });
     if (!isRestored) return;
     watches.onRestored();
-    // The backup may have a lease, and lack the lock that was taken with it.
+    // The backup may contain a lease but not the lock that was acquired with it.
     this.#renewals.loseAll();
   }
 
@@ -159,14 +160,15 @@ class RemotePort implements NodePort, RouterListener {
     const settings = engineSettingsOf(this.#settings, limits);
     const engine = new LocalEngine(this, clock, settings, random, { kind: "opened", status, shared: undefined });
     const { calls } = internalsOf(engine)!.context;
-    // An etcd takes one call at a time. In a session, several batches fit into the window at once.
+    // etcd takes one command per request. With a session, several batches fit in the window at
+    // once.
     calls.limitBatches({ calls: protocol === "etcd" ? 1 : CLIENT_SESSION.window / 4, bytes: batchBytesOf(limits) });
     this.#stopConnecting();
     this.#settle(this.#clientOf(engine, protocol));
     return engine;
   }
 
-  /** Returns an object with the calls of a client, and without those that only a member has. */
+  /** Returns an object with the client methods, omitting those that only a member has. */
   #clientOf(engine: LocalEngine, protocol: MemberLink["protocol"]): RemoteClient {
     const { random, recipeClock: clock = this.#host.clock } = this.#host;
     let closing: Promise<void> | undefined;
@@ -201,7 +203,7 @@ class RemotePort implements NodePort, RouterListener {
       leases: engine.leases,
       maintenance: engine.maintenance,
       cluster: engine.cluster,
-      // An etcd wants to hash passwords itself. A client never changes its protocol.
+      // etcd hashes passwords on the server. A client never switches protocols.
       auth: protocol === "etcd" ? new AuthCalls(internalsOf(engine)!.context, random, unhashed) : engine.auth,
       ref: () => (this.ref(), client as RemoteClient),
       unref: () => (this.unref(), client as RemoteClient),
@@ -258,7 +260,7 @@ class RemotePort implements NodePort, RouterListener {
     this.#host.close();
   }
 
-  // These concern the thread of a node. Answers go straight to the engine's client.
+  // No-ops that only apply to a node thread. Responses go straight to the engine's client.
   onMessages(): void {}
   onGone(): void {}
 }
@@ -268,7 +270,7 @@ function unhashed(password: string): Promise<string> {
   return problem === undefined ? Promise.resolve(password) : Promise.reject(invalidArgument("password", problem));
 }
 
-/** A batch is closed when it is larger than this. Its last command must still fit into a message. */
+/** A batch is closed once it exceeds this size, which leaves space in the message for its last command. */
 function batchBytesOf({ messageBytesMax }: MemberLimits): number {
   return Math.min(BATCH_BYTES_MAX, Math.floor(messageBytesMax / 8));
 }

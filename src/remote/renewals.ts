@@ -1,7 +1,7 @@
 /**
- * Renews the leases of a remote client, with the keeper that a node uses too. If the client has a
- * thread for that, the caller's thread renews only until the other one is connected, and again if
- * that ends. Both may renew at the same time, because a renewal only ever moves a deadline on.
+ * Renews a remote client's leases, using the same keeper as a node. If the client has a renewal
+ * thread, the caller's thread renews only until that thread has connected, and takes over again if
+ * it exits. Overlap is harmless, because a renewal only ever extends a deadline.
  */
 import type { LogRecord } from "../client/options/engine-options.ts";
 import type { Clock, Timer } from "../host/clock.ts";
@@ -9,14 +9,14 @@ import type { CallId, ToNode } from "../node/context/boundary.ts";
 import type { OwnWrite } from "../node/context/replicated-state.ts";
 import { Keeper, type KeepCall } from "../node/data/lease-keeper.ts";
 
-/** The keeper runs at least this often, so that it notices a suspension of the machine. */
+/** Maximum interval between keeper runs, so that it detects a machine suspend. */
 const PUMP_MS_MAX = 1_000;
 
-/** A thread with a connection and renewals of its own. */
+/** A thread that renews leases over its own connection. */
 export interface RenewalThread {
-  /** Takes the messages "keep" and "cancel". */
+  /** Accepts "keep" and "cancel" messages. */
   post(messages: readonly ToNode[]): void;
-  /** Ends the thread. It has no events afterwards. */
+  /** Terminates the thread. No events are emitted afterwards. */
   stop(): void;
 }
 
@@ -61,14 +61,14 @@ export class Renewals implements RenewalThreadEvents {
     });
   }
 
-  /** Starts the thread, unless it runs. Throws INVALID_ARGUMENT if its file is missing. */
+  /** Starts the thread unless it is running. Throws INVALID_ARGUMENT if its file is missing. */
   prepare(): void {
     if (this.#thread !== undefined || this.#isClosed) return;
     this.#thread = this.#options.startThread?.(this);
     this.#thread?.post([...this.#kept.values()]);
   }
 
-  /** Takes the messages that begin or end renewals, and returns the others. */
+  /** Consumes the messages that start or stop renewals, and returns the rest. */
   take(messages: readonly ToNode[]): readonly ToNode[] {
     const taken: ToNode[] = [];
     const others: ToNode[] = [];
@@ -111,7 +111,7 @@ export class Renewals implements RenewalThreadEvents {
     this.#arm();
   }
 
-  /** Tells all holders that their leases are lost. The next lease gets a new thread. */
+  /** Notifies all holders that their leases are lost. The next lease starts a new thread. */
   loseAll(): void {
     this.#stopThread();
     this.#keeper.loseAll();

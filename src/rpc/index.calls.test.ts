@@ -1,4 +1,4 @@
-/** Tests calls between our client and our server: what each side learns, and when. */
+/** Tests calls between our client and server: what each side observes, and when. */
 import assert from "node:assert/strict";
 import { connect as connectHttp2 } from "node:http2";
 import { test } from "node:test";
@@ -11,7 +11,7 @@ import { until } from "../host/test/until.ts";
 
 const EMPTY = new Uint8Array(0);
 
-test("A handler may answer at once or later, and the client receives the error that it throws", async (context) => {
+test("a handler can respond synchronously or asynchronously, and its errors reach the client", async (context) => {
   const { server, port, seen } = await startServer(context);
   server.add({ ...Echo, path: "/test.Raw/Throws" }, () => {
     throw new RpcError(GrpcStatus.NOT_FOUND, "gone: ünïcode");
@@ -33,19 +33,19 @@ test("A handler may answer at once or later, and the client receives the error t
   assert.equal(server.runningCalls, 0);
 });
 
-test("A deadline ends the call on both sides", async (context) => {
+test("a deadline ends the call on both sides", async (context) => {
   const { server, port, seen } = await startServer(context);
   const client = startClient(context, port);
   // Connecting must not use up the deadline.
   await client.unary(Echo, EMPTY);
   await assert.rejects(client.unary(Hang, EMPTY, { timeoutMs: 300 }), { code: GrpcStatus.DEADLINE_EXCEEDED });
   await until(() => seen.cancelled === 1 && server.runningCalls === 0);
-  // A call that has no time left is not sent.
+  // A call whose deadline has already passed is not sent.
   await assert.rejects(client.unary(Hang, EMPTY, { timeoutMs: 0 }), { code: GrpcStatus.DEADLINE_EXCEEDED });
   assert.equal(client.calls, 0);
 });
 
-test("Aborting a signal cancels the call on both sides, with the signal's reason as the cause", async (context) => {
+test("aborting a signal cancels the call on both sides, with the signal's reason as the cause", async (context) => {
   const { server, port, seen } = await startServer(context);
   const client = startClient(context, port);
   const controller = new AbortController();
@@ -62,7 +62,7 @@ test("Aborting a signal cancels the call on both sides, with the signal's reason
   assert.equal(client.calls, 0);
 });
 
-test("A handler learns of a cancellation once, by callback and flag", async (context) => {
+test("a handler is notified of a cancellation once, by callback and flag", async (context) => {
   const { server, port } = await startServer(context);
   const told: string[] = [];
   let handling: CallContext | undefined;
@@ -88,7 +88,7 @@ test("A handler learns of a cancellation once, by callback and flag", async (con
   assert.equal(server.runningCalls, 0);
 });
 
-test("A reader that stops reading also stops the sender, and no message is lost", async (context) => {
+test("a stalled reader applies backpressure to the sender, and no message is lost", async (context) => {
   const { server, port } = await startServer(context);
   let sent = 0;
   server.add({ ...Flood, path: "/test.Raw/Numbers" }, async (_request, call) => {
@@ -102,8 +102,8 @@ test("A reader that stops reading also stops the sender, and no message is lost"
   const call = client.serverStream(rawMethod("Numbers", "serverStream"), EMPTY);
   const iterator = call[Symbol.asyncIterator]();
   await iterator.next();
-  // The rest waits. It is at most the window of the stream, the server's queue, and the buffers of
-  // the sockets.
+  // The rest is held back. What was sent is bounded by the stream window, the server's queue and
+  // the socket buffers.
   let before = -1;
   while (before !== sent) {
     before = sent;
@@ -117,7 +117,7 @@ test("A reader that stops reading also stops the sender, and no message is lost"
   assert.equal((await iterator.next()).done, true);
 });
 
-test("A waiting sender continues when there is room, in both directions at the same time", async (context) => {
+test("a blocked sender resumes when there is capacity, in both directions at once", async (context) => {
   const { port } = await startServer(context);
   const client = startClient(context, port, { limits: { streamWindowBytes: 65_536 } });
   const call = client.stream(Chat);
@@ -133,7 +133,7 @@ test("A waiting sender continues when there is room, in both directions at the s
   assert.equal(received, total);
 });
 
-test("Leaving a response stream early cancels the call", async (context) => {
+test("leaving a response stream early cancels the call", async (context) => {
   const { server, port } = await startServer(context);
   const client = startClient(context, port);
   const request = Buffer.alloc(1000);
@@ -146,7 +146,7 @@ test("Leaving a response stream early cancels the call", async (context) => {
   await until(() => server.runningCalls === 0 && client.calls === 0);
 });
 
-test("A handler that answers before the request has ended stops the sender", async (context) => {
+test("a handler that responds before the request ends stops the sender", async (context) => {
   const { server, port } = await startServer(context);
   server.add({ ...Count, path: "/test.Raw/First" }, async (call) => {
     for await (const message of call) {
@@ -162,7 +162,7 @@ test("A handler that answers before the request has ended stops the sender", asy
   call.send(Buffer.from("two"));
 });
 
-test("A handler receives an error, not a normal end, if a stream of requests is interrupted", async (context) => {
+test("a handler gets an error, not a normal end, if its request stream is interrupted", async (context) => {
   const { server, port } = await startServer(context);
   const ends: string[] = [];
   server.add({ ...Count, path: "/test.Raw/Sum" }, async (call) => {
@@ -182,7 +182,7 @@ test("A handler receives an error, not a normal end, if a stream of requests is 
   assert.deepEqual(ends, ["error 1"]);
 });
 
-test("Handlers without a promise keep their call open until they end it", async (context) => {
+test("a handler that returns no promise keeps its call open until it ends it", async (context) => {
   const { server, port } = await startServer(context);
   let call: DuplexStream<Uint8Array, Uint8Array> | undefined;
   const got: string[] = [];
@@ -211,7 +211,7 @@ test("Handlers without a promise keep their call open until they end it", async 
   await until(() => server.runningCalls === 0);
 });
 
-test("A stream of responses ends after its last message, or with the error of its call", async (context) => {
+test("a response stream ends after its last message or with its call's error", async (context) => {
   const { port } = await startServer(context);
   const client = startClient(context, port);
   const request = Buffer.alloc(10);
@@ -224,7 +224,7 @@ test("A stream of responses ends after its last message, or with the error of it
   });
 });
 
-test("Codecs that throw fail their call, on each side and in each direction", async (context) => {
+test("a codec that throws fails its call, on either side and in either direction", async (context) => {
   const { server, port, seen } = await startServer(context);
   const bad = (): never => {
     throw new Error("cannot");
@@ -239,7 +239,7 @@ test("Codecs that throw fail their call, on each side and in each direction", as
   assert.deepEqual([server.runningCalls, client.calls, seen.failures.length], [0, 0, 0]);
 });
 
-test("Callbacks that throw fail their call and nothing else", async (context) => {
+test("a callback that throws fails only its call", async (context) => {
   const { server, port, seen } = await startServer(context, {
     onHttpRequest: () => {
       throw new Error("cannot");
@@ -273,21 +273,21 @@ test("Callbacks that throw fail their call and nothing else", async (context) =>
   await until(() => server.runningCalls === 0);
 });
 
-test("A response larger than the client accepts fails its call", async (context) => {
+test("a response above the client's size limit fails its call", async (context) => {
   const { port } = await startServer(context);
   const client = startClient(context, port, { messageBytesMax: 1000 });
   await assert.rejects(client.unary(Echo, new Uint8Array(1001)), { code: GrpcStatus.RESOURCE_EXHAUSTED });
   assert.equal((await client.unary(Echo, new Uint8Array(1000))).length, 1000);
 });
 
-test("A method can be added only once, and its path must have two parts", async (context) => {
+test("a method can be added only once, and its path must have two segments", async (context) => {
   const { server } = await startServer(context);
   assert.throws(() => server.add(Echo, (request) => request), TypeError);
   for (const path of ["", "x", "/x", "/x/", "//y", "/x/y/z"])
     assert.throws(() => server.add({ ...Echo, path }, (request) => request), TypeError, path);
 });
 
-test("Closing a server lets calls finish for a while and then ends them, and it always finishes", async (context) => {
+test("closing a server gives calls a grace period, then ends them, and always completes", async (context) => {
   const { server, port } = await startServer(context);
   const client = startClient(context, port);
   const hanging = client.unary(Hang, EMPTY);
@@ -299,7 +299,7 @@ test("Closing a server lets calls finish for a while and then ends them, and it 
   await server.close();
 });
 
-test("Closing a client fails its calls", async (context) => {
+test("closing a client fails its calls", async (context) => {
   const { server, port } = await startServer(context);
   const one = startClient(context, port);
   const hanging = one.unary(Hang, EMPTY);

@@ -1,6 +1,6 @@
 /**
- * Ends calls at any moment and in any way. Nothing may stay behind on either side, and the other
- * calls of the connection must continue.
+ * Ends calls at every point and in every way. Nothing may leak on either side, and the connection's
+ * other calls must continue.
  */
 import assert from "node:assert/strict";
 import { connect, createServer, type Socket } from "node:net";
@@ -14,7 +14,7 @@ import { until } from "../host/test/until.ts";
 
 const TURNS_MAX = 14;
 const MESSAGE = Buffer.alloc(3000, 1);
-/** The method Flood sends as many messages as the first four bytes say. */
+/** The first four bytes give the number of messages that Flood sends. */
 const FLOOD_REQUEST = Buffer.concat([Buffer.from([0, 0, 0, 50]), Buffer.alloc(3000)]);
 
 interface Running {
@@ -24,7 +24,7 @@ interface Running {
 
 type Way = "signal" | "cancel" | "deadline" | "leave";
 
-/** Begins a call of one kind that would last longer than the test lets it. */
+/** Starts a call of one kind that would outlast the test. */
 type Begin = (
   client: RpcClient,
   options: { signal?: AbortSignal; timeoutMs?: number },
@@ -86,15 +86,15 @@ function begin(way: Way, client: RpcClient, start: Begin): Running {
 }
 
 for (const [kind, start] of KINDS) {
-  test(`A ${kind} call may be cancelled after any number of turns, in any way, connected or not`, async (context) => {
+  test(`a ${kind} call can be canceled after any number of iterations, in any way, connected or not`, async (context) => {
     const { server, port } = await startServer(context);
     for (const way of ["signal", "cancel", "deadline", "leave"] as const) {
-      // A unary call has no handle, and only an iteration can be left early.
+      // A unary call has no handle, and no iterator to leave early.
       if (way === "cancel" && kind === "unary") continue;
       if (way === "leave" && kind === "unary") continue;
       for (let turns = 0; turns <= TURNS_MAX; turns++) {
         const client = startClient(context, port);
-        // In half of the cases, the call has to wait for its connection.
+        // In half of the cases, the call must wait for its connection.
         if (turns % 2 === 0) await client.unary(Echo, MESSAGE);
         const running = begin(way, client, start);
         const outcome = running.done.then(
@@ -117,7 +117,7 @@ for (const [kind, start] of KINDS) {
     await until(() => server.connections === 0);
   });
 
-  test(`The line of a ${kind} call may break after any number of turns`, async (context) => {
+  test(`the connection of a ${kind} call can break after any number of iterations`, async (context) => {
     const { server, port } = await startServer(context);
     let line: Socket | undefined;
     const proxyPort = await listen(

@@ -1,6 +1,6 @@
 /**
- * Tests closing. Answers that are due must be delivered, nothing may stay behind, and closing must
- * finish, whatever the other side does and whenever it does so.
+ * Tests shutdown. Pending responses must be delivered, nothing may leak, and closing must complete
+ * whatever the peer does and whenever it does it.
  */
 import assert from "node:assert/strict";
 import { createServer, type Socket } from "node:net";
@@ -17,7 +17,7 @@ import { until } from "../host/test/until.ts";
 const EMPTY = new Uint8Array(0);
 const { data, headers, settings } = FrameType;
 
-test("A client that reads slowly gets the whole answer of a server that is closing, as long as grace lasts", async (context) => {
+test("a slow client gets its whole response from a closing server within the grace period", async (context) => {
   const { server } = await startServer(context);
   const socket = new SlowSocket();
   server.accept(socket as unknown as Socket);
@@ -34,7 +34,8 @@ test("A client that reads slowly gets the whole answer of a server that is closi
   await until(() => socket.writableLength > 10_000);
   context.mock.timers.enable({ apis: ["setTimeout"] });
   const closing = server.close({ graceMs: 20_000 });
-  // The client answers the ping that follows the first GOAWAY. After that, it only has to read.
+  // The client acknowledges the ping that follows the first GOAWAY. After that, it only has to
+  // read.
   socket.push(frame(FrameType.ping, 1, 0, new Uint8Array(8)));
   await until(() => socket.writableEnded);
   context.mock.timers.tick(19_000);
@@ -49,7 +50,7 @@ test("A client that reads slowly gets the whole answer of a server that is closi
   assert.equal(socket.destroyed, true);
 });
 
-test("A client that never reads to the end delays the closing of a server only until the time of grace is over", async (context) => {
+test("a client that never finishes reading delays server shutdown only until the grace period ends", async (context) => {
   const { server } = await startServer(context);
   const socket = new SlowSocket();
   server.accept(socket as unknown as Socket);
@@ -68,7 +69,7 @@ test("A client that never reads to the end delays the closing of a server only u
 
 for (const answers of [false, true]) {
   const what = answers ? "answers the ping and never closes its side" : "never answers";
-  test(`A client without a call that ${what} holds up a server that closes for a second at most`, async (context) => {
+  test(`an idle client that ${what} delays server shutdown by at most a second`, async (context) => {
     const { server } = await startServer(context);
     const socket = new SlowSocket();
     server.accept(socket as unknown as Socket);
@@ -95,7 +96,7 @@ for (const answers of [false, true]) {
   });
 }
 
-test("Closing with unlimited grace waits for the calls, and every call of close() resolves", async (context) => {
+test("closing with an unlimited grace period waits for calls, and every close() resolves", async (context) => {
   const { server, port } = await startServer(context);
   const client = startClient(context, port);
   let finish = (_bytes: Uint8Array): void => {};
@@ -113,7 +114,7 @@ test("Closing with unlimited grace waits for the calls, and every call of close(
   await Promise.all(closings);
 });
 
-test("A second close() without grace ends the first one early", async (context) => {
+test("a second close() with no grace period cuts the first one short", async (context) => {
   const { server, port } = await startServer(context);
   const client = startClient(context, port);
   const call = client.unary(Hang, EMPTY);
@@ -125,7 +126,7 @@ test("A second close() without grace ends the first one early", async (context) 
   await assert.rejects(call, { code: GrpcStatus.UNAVAILABLE });
 });
 
-test("Calls that are cancelled while they connect, and clients that close meanwhile, leave no socket", async (context) => {
+test("canceling calls or closing clients while connecting leaks no socket", async (context) => {
   const silent = createServer();
   const port = await listen(context, silent);
   let open = 0;
@@ -156,7 +157,7 @@ test("Calls that are cancelled while they connect, and clients that close meanwh
   }
 });
 
-test("Cancelling all calls of a connection at once does not count as an attack", async (context) => {
+test("canceling all of a connection's calls at once is not treated as an attack", async (context) => {
   const { server, port } = await startServer(context);
   const client = startClient(context, port);
   const controller = new AbortController();

@@ -1,10 +1,10 @@
-/** Runs the example in the documentation of the index. */
+/** Runs the example in the index's doc comment. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { transformSync } from "esbuild";
 
-test("The example of the index runs", async () => {
+test("the index's example runs", async () => {
   const source = readFileSync(new URL("../../src/rpc/index.ts", import.meta.url), "utf8");
   const lines = source.slice(0, source.indexOf("*/")).split("\n");
   const code = lines.filter((line) => line.startsWith(" *     ")).map((line) => line.slice(7));

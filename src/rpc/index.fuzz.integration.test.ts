@@ -1,7 +1,7 @@
 /**
- * Sends random bytes, random frames, and real traffic with random damage to server and client.
- * Nothing may throw, nothing may stay behind, and others must be served. RPC_FUZZ_RUNS sets the
- * number of connections, and RPC_FUZZ_SEED the first seed.
+ * Fuzzes the server and client with random bytes, random frames and corrupted real traffic. Nothing
+ * may throw or leak, and other peers must still be served. RPC_FUZZ_RUNS sets the number of
+ * connections, and RPC_FUZZ_SEED the first seed.
  */
 import assert from "node:assert/strict";
 import { createServer, type AddressInfo, type Socket } from "node:net";
@@ -14,10 +14,7 @@ import { until } from "../host/test/until.ts";
 const runs = Number(process.env["RPC_FUZZ_RUNS"] ?? 300);
 const firstSeed = Number(process.env["RPC_FUZZ_SEED"] ?? 1);
 
-/**
- * Returns a function that returns numbers from 0 to below `max`. Equal seeds give equal numbers
- * (mulberry32).
- */
+/** Returns a seeded generator (mulberry32) of numbers in [0, `max`). */
 function randomOf(seed: number): (max: number) => number {
   let state = seed >>> 0;
   return (max) => {
@@ -32,9 +29,7 @@ function randomBytes(random: (max: number) => number, length: number): Buffer {
   return Buffer.from(Array.from({ length }, () => random(256)));
 }
 
-/**
- * Makes a frame that is mostly well-formed: its type, id, length and content usually make sense.
- */
+/** Creates a mostly well-formed frame, whose type, ID, length and content are usually valid. */
 function randomFrame(random: (max: number) => number, peer: RawPeer): Buffer {
   const streamId = random(4) === 0 ? random(12) : random(6) * 2 + 1;
   const flags = random(3) === 0 ? random(256) : [0, 1, 4, 5][random(4)]!;
@@ -91,7 +86,7 @@ function randomFrame(random: (max: number) => number, peer: RawPeer): Buffer {
   }
 }
 
-/** Returns the traffic of a correct client. */
+/** Returns the traffic of a well-behaved client. */
 function goodTraffic(peer: RawPeer): Buffer {
   const parts: Buffer[] = [CLIENT_PREFACE, frame(FrameType.settings, 0, 0), frame(FrameType.settings, 1, 0)];
   for (const [i, path] of ["/test.Raw/Echo", "/test.Raw/Chat", "/test.Raw/Count", "/test.Raw/Echo"].entries()) {
@@ -127,7 +122,7 @@ function damage(random: (max: number) => number, bytes: Buffer, from: number): B
   return damaged;
 }
 
-/** Sends the bytes in random pieces and then ends the connection in one of several ways. */
+/** Sends the bytes in random chunks, then ends the connection in one of several ways. */
 async function play(random: (max: number) => number, peer: RawPeer, bytes: Buffer): Promise<void> {
   for (let at = 0; at < bytes.length && !peer.isClosed;) {
     const end = at + 1 + random(random(3) === 0 ? 20 : 2000);
@@ -163,7 +158,7 @@ for (const [name, make] of [
       damage(random, goodTraffic(peer), random(3) === 0 ? 0 : CLIENT_PREFACE.length),
   ],
 ] as const) {
-  test(`A server survives ${name}`, async (context) => {
+  test(`a server survives ${name}`, async (context) => {
     const { server, port, seen } = await startServer(context, {
       limits: { concurrentStreamsMax: 10, handshakeTimeoutMs: 1000 },
       onHttpRequest: (exchange) => {
@@ -188,7 +183,7 @@ for (const [name, make] of [
   });
 }
 
-test("A client survives random frames and damaged traffic from a server", async (context) => {
+test("a client survives random frames and corrupted traffic from a server", async (context) => {
   const sockets = new Set<Socket>();
   let seed = firstSeed;
   const hostile = createServer((socket) => {

@@ -1,6 +1,6 @@
 /**
- * Tests mistakes of callers. The call with the mistake must fail, with an error that says what to
- * do. Other calls and the process must continue.
+ * Tests API misuse. The offending call must fail with an actionable error, while other calls and
+ * the process continue.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -15,7 +15,7 @@ import { until } from "../host/test/until.ts";
 
 const EMPTY = new Uint8Array(0);
 
-test("An encoder that returns no bytes fails its call", async (context) => {
+test("an encoder that returns no bytes fails its call", async (context) => {
   const { port, server } = await startServer(context);
   const nothing = (): Uint8Array => undefined as unknown as Uint8Array;
   server.add({ ...Echo, path: "/test.Raw/Now", encodeResponse: nothing }, () => EMPTY);
@@ -37,7 +37,7 @@ test("An encoder that returns no bytes fails its call", async (context) => {
   assert.equal((await client.unary(Echo, EMPTY)).length, 0);
 });
 
-test("An error from onHandlerFailure is thrown outside of the connection", async (context) => {
+test("an error from onHandlerFailure is thrown outside the connection", async (context) => {
   const { port, server } = await startServer(context, {
     onHandlerFailure: () => {
       throw new Error("of onHandlerFailure");
@@ -65,7 +65,7 @@ test("An error from onHandlerFailure is thrown outside of the connection", async
   assert.deepEqual(thrown, ["of onHandlerFailure"]);
 });
 
-test("A sender that continues after the end of its call does not block the event loop", async (context) => {
+test("a sender that continues after its call has ended does not block the event loop", async (context) => {
   const { port, server } = await startServer(context);
   let isOver = false;
   let turns = 0;
@@ -83,7 +83,7 @@ test("A sender that continues after the end of its call does not block the event
   await until(() => server.runningCalls === 0);
 });
 
-test("A handler learns that its message could not be encoded when it waits to send more", async (context) => {
+test("a handler learns of an encoding failure when it waits to send more", async (context) => {
   const { port, server } = await startServer(context);
   let told: unknown;
   const bad = {
@@ -106,7 +106,7 @@ test("A handler learns that its message could not be encoded when it waits to se
   assert.equal((told as { code: number }).code, GrpcStatus.INTERNAL);
 });
 
-test("Invalid TLS options make calls reject, and no call keeps waiting", async (context) => {
+test("invalid TLS options reject calls instead of leaving them pending", async (context) => {
   const client = new RpcClient({ endpoints: ["https://127.0.0.1:1"], tls: { cert: "none", key: "none" } });
   context.after(() => client.close());
   for (let i = 0; i < 2; i++)
@@ -114,7 +114,7 @@ test("Invalid TLS options make calls reject, and no call keeps waiting", async (
   assert.deepEqual([client.calls, client.connections], [0, 0]);
 });
 
-test("Options that are not numbers, or too large for a timer, are refused", async (context) => {
+test("options that are not numbers or would overflow a timer are rejected", async (context) => {
   for (const options of [
     { callsMax: Number.NaN },
     { requestTimeoutMs: -1 },
@@ -148,7 +148,7 @@ test("Options that are not numbers, or too large for a timer, are refused", asyn
   assert.equal(client.calls, 0);
 });
 
-test("Requests that wait for a connection count in sendMemoryBytesMax", async (context) => {
+test("requests waiting for a connection count toward sendMemoryBytesMax", async (context) => {
   const { port, server } = await startServer(context, { limits: { concurrentStreamsMax: 1 } });
   const hold = { ...Echo, path: "/test.Raw/Hold" };
   let release = (): void => {};
@@ -167,7 +167,7 @@ test("Requests that wait for a connection count in sendMemoryBytesMax", async (c
   for (let i = 0; i < 10; i++) assert.equal((await client.unary(Echo, Buffer.alloc(600))).length, 600);
 });
 
-test("A plain response refuses headers of HTTP/1.1 connections and invalid statuses", async (context) => {
+test("a plain response rejects HTTP/1.1 connection headers and invalid statuses", async (context) => {
   const errors: unknown[] = [];
   let more: boolean | undefined;
   const { port } = await startServer(context, {

@@ -1,6 +1,6 @@
 /**
- * Tests our client and server with other implementations, in both directions. The cases are those
- * of gRPC's interoperability tests.
+ * Tests our client and server against other implementations, in both directions, using gRPC's
+ * interoperability cases.
  */
 import assert from "node:assert/strict";
 import { connect as connectHttp2 } from "node:http2";
@@ -34,10 +34,10 @@ for (const [clientOf, serverOf] of PAIRS) {
 
       for (const { name, run } of CASES) await context.test(name, { timeout: 10_000 }, () => run(client));
 
-      await context.test("going away under load loses no call", { timeout: 10_000 }, async () => {
+      await context.test("GOAWAY under load loses no call", { timeout: 10_000 }, async () => {
         const calls = Array.from({ length: 100 }, (_, i) => client.unary("Slow", Buffer.from(String(i))));
-        // The first answer shows that the calls have arrived. The server begins to close while one
-        // call is still open.
+        // The first response shows that the calls have arrived. The server starts closing while one
+        // is still open.
         await calls[0];
         const more = client.unary("Slow", new Uint8Array(5));
         await client.unary("Unary", new Uint8Array(0));
@@ -51,7 +51,7 @@ for (const [clientOf, serverOf] of PAIRS) {
   }
 }
 
-void test("A handler reads the metadata that other clients send", async (context) => {
+void test("a handler reads the metadata that other clients send", async (context) => {
   const server = await ours.startServer!();
   context.after(() => server.close());
   for (const implementation of [grpcJs, connectNode, nodeHttp2]) {
@@ -62,7 +62,7 @@ void test("A handler reads the metadata that other clients send", async (context
   }
 });
 
-void test("An unknown method and an unknown service are UNIMPLEMENTED, to others and to us", async (context) => {
+void test("an unknown method or service is UNIMPLEMENTED, in both directions", async (context) => {
   for (const implementation of [ours, grpcJs, connectNode]) {
     const server = await implementation.startServer!();
     context.after(() => server.close());
@@ -78,7 +78,7 @@ void test("An unknown method and an unknown service are UNIMPLEMENTED, to others
   }
 });
 
-void test("A request that is not gRPC is answered with 415", async (context) => {
+void test("a non-gRPC request gets 415", async (context) => {
   const server = await ours.startServer!();
   context.after(() => server.close());
   const session = connectHttp2(`http://127.0.0.1:${server.port}`);

@@ -1,6 +1,6 @@
 /**
- * Tests that a process ends by itself after it has closed its clients and servers. No timer,
- * socket or handle may stay behind.
+ * Tests that a process exits on its own after closing its clients and servers, with no leaked
+ * timer, socket or handle.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -32,7 +32,7 @@ await server.close({ graceMs: 3_600_000 });
 process.stdout.write("closed\\n");
 `;
 
-test("A process ends by itself when its servers and clients are closed", () => {
+test("a process exits once its servers and clients are closed", () => {
   const index = new URL("./index.js", import.meta.url).href;
   const { status, stdout, stderr, signal } = spawnSync(
     process.execPath,

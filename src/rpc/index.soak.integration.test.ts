@@ -1,13 +1,13 @@
 /**
- * Runs a short soak test. The whole one, bench/soak.ts, has a million calls and 10,000
- * connections. RPC_SOAK=1 runs that here.
+ * A short soak test. The full one, bench/soak.ts, makes a million calls over 10,000 connections.
+ * RPC_SOAK=1 runs it here.
  */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 
-test("Memory is flat after many calls and connections", async () => {
+test("memory is flat after many calls and connections", async () => {
   const size = process.env["RPC_SOAK"] === "1" ? ["1000000", "10000"] : ["40000", "1000"];
   const program = fileURLToPath(new URL("./bench/soak.js", import.meta.url));
   const { output, code } = await new Promise<{ output: string; code: unknown }>((resolve) => {

@@ -1,9 +1,9 @@
 /**
- * Tests with other programs, if they are installed: curl, h2load, h2spec, grpcio (Python) and
- * grpc-go. Tests for missing programs are skipped with a message.
+ * Tests against external tools: curl, h2load, h2spec, grpcio (Python) and grpc-go. Tests for
+ * missing tools are skipped with a message.
  *
- * The programs are searched in PATH. RPC_PYTHON names a Python interpreter with grpcio,
- * RPC_GO_PEER the compiled program of peers/go, and RPC_H2SPEC the program h2spec.
+ * Tools are looked up in PATH. RPC_PYTHON points to a Python interpreter with grpcio, RPC_GO_PEER
+ * to the binary built from peers/go, and RPC_H2SPEC to h2spec.
  */
 import assert from "node:assert/strict";
 import { execFile, spawn, spawnSync, type ChildProcess } from "node:child_process";
@@ -29,7 +29,7 @@ const python = process.env["RPC_PYTHON"] ?? "python3";
 const goPeer = process.env["RPC_GO_PEER"];
 const h2spec = process.env["RPC_H2SPEC"] ?? "h2spec";
 
-/** Returns why a test is skipped, or false. */
+/** Returns the reason to skip a test, or false. */
 function missing(isThere: boolean, what: string): string | false {
   return isThere ? false : `${what} is not on this machine`;
 }
@@ -107,10 +107,7 @@ for (const isTls of [false, true]) {
   });
 }
 
-/**
- * RFC 9113 has removed the rule that a stream must not depend on itself. Priorities are ignored
- * here.
- */
+/** RFC 9113 dropped the rule that a stream must not depend on itself, and we ignore priorities. */
 const H2SPEC_FAILURES: ReadonlySet<string> = new Set([
   "Sends HEADERS frame that depend on itself",
   "Sends PRIORITY frame that depend on itself",
@@ -119,8 +116,7 @@ const H2SPEC_FAILURES: ReadonlySet<string> = new Set([
 test("h2spec finds no violation of RFC 9113", { skip: skips.h2spec }, async (context) => {
   const server = new ListeningServer({
     limits: { concurrentStreamsMax: 20 },
-    // The answer comes in a later turn, because some cases need a stream that is open for a
-    // moment.
+    // Respond asynchronously, because some cases need a stream that stays open briefly.
     onHttpRequest: (exchange) =>
       void setTimeout(() => exchange.respond(200, { "content-type": "text/plain" }, Buffer.from("hello")), 20),
   });

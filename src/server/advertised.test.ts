@@ -2,14 +2,14 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { announced, checkAdvertised, reachable } from "./advertised.ts";
 
-test("a wildcard address is replaced by the host at which other members find this one", () => {
+test("a wildcard address is replaced by this member's peer host", () => {
   assert.equal(reachable("0.0.0.0:2379", "10.0.0.1:2380"), "10.0.0.1:2379");
   assert.equal(reachable("[::]:2379", "[fd00::1]:2380"), "[fd00::1]:2379");
   assert.equal(reachable("10.0.0.9:2379", "10.0.0.1:2380"), "10.0.0.9:2379");
   assert.equal(reachable("0.0.0.0:2379", undefined), "0.0.0.0:2379");
 });
 
-test("the cluster is not told wildcard addresses", () => {
+test("wildcard addresses are not advertised to the cluster", () => {
   assert.deepEqual(announced(["http://0.0.0.0:1", "http://[::]:2", "http://a:3", "https://[::1]:4"]), [
     "http://a:3",
     "https://[::1]:4",

@@ -1,6 +1,6 @@
 /**
- * The URLs at which clients find a member. They are an option of the server, or they follow from
- * the addresses where it listens.
+ * A member's advertised client URLs, either configured on the server or derived from its listen
+ * addresses.
  */
 import { CLIENT_ADDRESS_BYTES_MAX, CLIENT_ADDRESSES_MAX, isClientAddress } from "../client/opening/client-addresses.ts";
 import { describeValue } from "../client/checks.ts";
@@ -27,8 +27,8 @@ export function checkAdvertised(urls: readonly string[]): void {
 }
 
 /**
- * Returns the "host:port" at which other machines reach a server. A wildcard is replaced by the
- * host at which other members find this one, if there is one.
+ * Returns the "host:port" at which other machines can reach a server. A wildcard host is replaced
+ * by the host of this member's peer address, if it has one.
  */
 export function reachable(address: string, peerAddress: string | undefined): string {
   const parsed = parseAddress(address);
@@ -38,8 +38,8 @@ export function reachable(address: string, peerAddress: string | undefined): str
 }
 
 /**
- * Returns the URLs that are worth telling the whole cluster. A wildcard address is left out,
- * because it means nothing on another machine.
+ * Returns the URLs to publish to the cluster. Wildcard addresses are omitted because they are
+ * meaningless on another machine.
  */
 export function announced(urls: readonly string[]): readonly string[] {
   return urls.filter((url) => !isWildcard(new URL(url).hostname.replace(/^\[(.*)\]$/, "$1")));

@@ -1,28 +1,28 @@
 /**
- * Counts the calls that have begun and ended, the time that unary calls took, and the bytes of
- * messages. The memory is shared by all front ends of a server. Each front end writes to its own
- * part, and any of them can read the sum. A reader may see numbers that are a moment old.
+ * Counters for started and completed calls, unary call latency and message bytes, in memory shared
+ * by all server threads. Each thread writes to its own region, and any thread can read the totals,
+ * which may be slightly stale.
  */
 
 import { CALL_TIME_BUCKETS_MS, callTimeBucket, type CallTimes } from "../client/opening/engine-internals.ts";
 
-/** The number of gRPC's codes, from OK to UNAUTHENTICATED. */
+/** Number of gRPC status codes, from OK to UNAUTHENTICATED. */
 const CODES = 17;
 /** The places that do not belong to a method: bytes received, bytes sent, and evictions. */
 const COMMON = 3;
 const BUCKETS = CALL_TIME_BUCKETS_MS.length + 1;
 /**
- * The places of one method: calls that have begun, calls that have ended by their code, calls that
- * have ended by their time, and the sum of these times.
+ * Slots per method: started calls, completed calls by status code, the latency histogram, and the
+ * latency sum.
  */
 const METHOD = 1 + CODES + BUCKETS + 1;
 
-/** Creates the memory for this many methods and front ends. */
+/** Allocates counters for this many methods and server threads. */
 export function createCallCounts(methods: number, frontEnds: number): SharedArrayBuffer {
   return new SharedArrayBuffer(8 * (COMMON + methods * METHOD) * frontEnds);
 }
 
-/** The counts, as one front end writes and reads them. */
+/** One server thread's view of the counters. */
 export class CallCounts {
   readonly #all: Float64Array;
   readonly #own: Float64Array;
@@ -42,7 +42,7 @@ export class CallCounts {
     this.#own[COMMON + method * METHOD + 1 + code]!++;
   }
 
-  /** Records how long a call took that has ended. */
+  /** Records the latency of a completed call. */
   took(method: number, ms: number): void {
     const at = COMMON + method * METHOD + 1 + CODES;
     this.#own[at + callTimeBucket(ms)]!++;

@@ -1,14 +1,14 @@
 /**
- * Methods whose calls are counted. A server may answer a hundred thousand calls a second. So each
- * count is a plain addition, and the clock is read only once for all calls that begin or end in the
- * same turn of the event loop.
+ * Instruments methods with call counters. A server may handle 100,000 calls per second, so each
+ * count is a plain addition, and the clock is read once for all calls that start or finish in the
+ * same event-loop tick.
  */
 import { nextTick } from "node:process";
 import type { ServedMethod } from "../api/index.ts";
 import { Later, RpcError, type LaterListener } from "../rpc/index.ts";
 import type { CallCounts } from "./call-counts.ts";
 
-/** The names of gRPC's codes, as its Go implementation writes them in metrics. */
+/** gRPC status code names, as the Go implementation spells them in metrics. */
 export const CODE_NAMES: readonly string[] = [
   "OK",
   "Canceled",
@@ -30,7 +30,7 @@ export const CODE_NAMES: readonly string[] = [
 ];
 const UNKNOWN = 2;
 
-/** A clock that is read once in each turn of the event loop. Returns milliseconds. */
+/** A millisecond clock that is read at most once per event-loop tick. */
 class TurnClock {
   #now = 0;
   #isFresh = false;
@@ -50,11 +50,11 @@ class TurnClock {
 
 const clock = new TurnClock();
 
-/** One call that is answered later. */
+/** A call that completes asynchronously. */
 class CountedCall implements LaterListener {
   readonly #counts: CallCounts;
   readonly #method: number;
-  /** It is undefined for streams, because their clients decide how long they take. */
+  /** Undefined for streams, whose duration is up to the client. */
   readonly #beganAt: number | undefined;
 
   constructor(counts: CallCounts, method: number, beganAt: number | undefined) {
@@ -77,7 +77,7 @@ class CountedCall implements LaterListener {
   }
 }
 
-/** Returns the same method, whose calls are counted under this number. */
+/** Wraps a method so that its calls are counted under this index. */
 export function countedMethod(served: ServedMethod, number: number, counts: CallCounts): ServedMethod {
   const { handler, method, kind } = served;
   const isUnary = kind === "unary";

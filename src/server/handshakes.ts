@@ -1,5 +1,5 @@
 /**
- * The connections of a TLS server whose handshake is not over. Node.js tells nobody about them, and
+ * Tracks a TLS server's connections that are still handshaking. Node.js does not expose them, and
  * leaves them open when the server closes.
  */
 import type { Socket } from "node:net";
@@ -8,7 +8,7 @@ import { FairShare, type Share } from "../host/fair-share.ts";
 import { descriptorOf } from "./open-files.ts";
 
 export class Handshakes {
-  /** The raw sockets by their descriptors, which the secure sockets have, too. */
+  /** Raw sockets, keyed by the file descriptor that they share with their TLS sockets. */
   readonly #sockets = new Map<number, { readonly socket: Socket; readonly share: Share }>();
 
   /** Beyond `countMax`, a handshake is evicted, so that idle connections cannot take all of the listener's slots. */
@@ -32,7 +32,7 @@ export class Handshakes {
     });
   }
 
-  /** Ends the connections. */
+  /** Destroys the connections. */
   end(): void {
     for (const { socket } of this.#sockets.values()) socket.destroy();
   }

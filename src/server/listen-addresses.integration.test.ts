@@ -1,4 +1,4 @@
-/** Tests sockets in the file system, besides ports. */
+/** Tests listening on Unix sockets as well as ports. */
 import assert from "node:assert/strict";
 import { existsSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -33,31 +33,27 @@ function get(socketPath: string, target: string): Promise<string> {
   });
 }
 
-void test(
-  "gRPC and HTTP are served on a socket in the file system, which is removed with the server",
-  { skip },
-  async (context) => {
-    const socket = path.join(await directoryOf(context), "client.sock");
-    const { engine, server, client, address } = await startServed(context, {
-      listen: ["127.0.0.1:0", `unix://${socket}`],
-      frontEnds: 2,
-    });
-    assert.deepEqual(server.addresses, [address, `unix:${socket}`]);
-    const local = new WireClient(context, `unix:${socket}`);
-    await local.call("etcdserverpb.KV", "Put", { key: bytes("a"), value: bytes("1") });
-    assert.equal((await client.call("etcdserverpb.KV", "Range", { key: bytes("a") })).count, 1);
-    assert.equal(await get(socket, "/kv/a"), "1");
-    // The socket is left out, because other machines cannot reach it.
-    const [member] = (await local.call("etcdserverpb.Cluster", "MemberList", {})).members;
-    assert.deepEqual(member?.clientURLs, [`http://${address}`]);
-    await assert.rejects(serve(engine, { listen: `unix:${socket}` }), { code: "IN_USE" });
-    assert.equal(await get(socket, "/kv/a"), "1");
-    await server.close();
-    assert.equal(existsSync(socket), false);
-  },
-);
+void test("gRPC and HTTP are served on a Unix socket, which is removed when the server closes", { skip }, async (context) => {
+  const socket = path.join(await directoryOf(context), "client.sock");
+  const { engine, server, client, address } = await startServed(context, {
+    listen: ["127.0.0.1:0", `unix://${socket}`],
+    frontEnds: 2,
+  });
+  assert.deepEqual(server.addresses, [address, `unix:${socket}`]);
+  const local = new WireClient(context, `unix:${socket}`);
+  await local.call("etcdserverpb.KV", "Put", { key: bytes("a"), value: bytes("1") });
+  assert.equal((await client.call("etcdserverpb.KV", "Range", { key: bytes("a") })).count, 1);
+  assert.equal(await get(socket, "/kv/a"), "1");
+  // The socket is omitted because other machines cannot reach it.
+  const [member] = (await local.call("etcdserverpb.Cluster", "MemberList", {})).members;
+  assert.deepEqual(member?.clientURLs, [`http://${address}`]);
+  await assert.rejects(serve(engine, { listen: `unix:${socket}` }), { code: "IN_USE" });
+  assert.equal(await get(socket, "/kv/a"), "1");
+  await server.close();
+  assert.equal(existsSync(socket), false);
+});
 
-void test("A socket that a killed server left behind is replaced, and any other file stays", { skip }, async (context) => {
+void test("a stale socket from a killed server is replaced, and any other file is left alone", { skip }, async (context) => {
   const directory = await directoryOf(context);
   const socket = path.join(directory, "stale.sock");
   const source = `import { createServer } from "node:net"; createServer().listen(${JSON.stringify(socket)}, () => process.kill(process.pid, "SIGKILL"));`;
@@ -73,7 +69,7 @@ void test("A socket that a killed server left behind is replaced, and any other 
   await assert.rejects(serve(engine, { listen: "unixs:secure.sock" }), { code: "INVALID_ARGUMENT" });
 });
 
-void test("unixs:PATH is a socket with the server's certificates, and unix:PATH one in clear text", { skip }, async (context) => {
+void test("unixs:PATH uses the server's certificates, and unix:PATH is plaintext", { skip }, async (context) => {
   const directory = await directoryOf(context);
   const [secure, clear] = [path.join(directory, "s.sock"), path.join(directory, "c.sock")];
   const { server } = await startServed(context, {
@@ -90,7 +86,7 @@ void test("unixs:PATH is a socket with the server's certificates, and unix:PATH 
   assert.equal((await client.call("grpc.health.v1.Health", "Check", {})).status, 1);
 });
 
-void test("Places are read back as they were written", () => {
+void test("listen addresses round-trip", () => {
   assert.deepEqual(parsePlace("[::1]:2379", true), { kind: "tcp", host: "::1", port: 2379, isSecure: true });
   for (const text of ["unix:/run/d.sock", "unix:///run/d.sock"])
     assert.deepEqual(parsePlace(text, true), { kind: "unix", path: "/run/d.sock", isSecure: false });

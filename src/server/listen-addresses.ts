@@ -1,14 +1,14 @@
-/** The places where a server listens: a TCP address, or a socket in the file system. */
+/** Listen addresses: a TCP address or a Unix domain socket. */
 import { formatAddress, isLoopback, isSocketPath, parseAddress } from "../host/address.ts";
 
-/** A place, and whether it uses the server's certificates. */
+/** A listen address, and whether it uses TLS. */
 export type ListenPlace =
   | { readonly kind: "tcp"; readonly host: string; readonly port: number; readonly isSecure: boolean }
   | { readonly kind: "unix"; readonly path: string; readonly isSecure: boolean };
 
 /**
- * Reads "host:port", "unix:PATH" or "unixs:PATH", which uses TLS. Returns undefined for other
- * texts. `hasTls` decides for "host:port" alone: "http://host:port" is always in clear text, and
+ * Parses "host:port", "unix:PATH" or "unixs:PATH" (TLS), and returns undefined for anything else.
+ * `hasTls` applies only to a bare "host:port": "http://host:port" is always plaintext, and
  * "https://host:port" always uses TLS.
  */
 export function parsePlace(text: string, hasTls: boolean): ListenPlace | undefined {
@@ -24,7 +24,7 @@ export function parsePlace(text: string, hasTls: boolean): ListenPlace | undefin
   return { kind: "tcp", ...address, isSecure: scheme === undefined ? hasTls : scheme === "https" };
 }
 
-/** Returns the text that parsePlace() reads. */
+/** The inverse of parsePlace(). */
 export function formatPlace(place: ListenPlace): string {
   return place.kind === "tcp" ? formatAddress(place) : `${place.isSecure ? "unixs" : "unix"}:${place.path}`;
 }
@@ -35,7 +35,7 @@ export function sharePort(one: ListenPlace, other: ListenPlace): boolean {
   return one.port !== 0 && one.port === other.port && one.host === other.host && one.isSecure !== other.isSecure;
 }
 
-/** Tells whether only this machine can reach the place. */
+/** Returns whether the address is reachable only from this machine. */
 export function isLocal(place: ListenPlace): boolean {
   return place.kind === "unix" || isLoopback(place.host);
 }

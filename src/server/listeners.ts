@@ -1,6 +1,6 @@
 /**
- * The sockets on which one front end listens, in clear text or with TLS, and the certificates that
- * it shows. Certificates can be renewed at any time. New connections get the new ones.
+ * The plaintext and TLS listeners of one server thread, and their certificates. Certificates can be
+ * rotated at any time, and take effect for new connections.
  */
 import { createServer, type Server as NetServer, type Socket } from "node:net";
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
@@ -22,7 +22,7 @@ const UNDECIDED_MAX = 1_024;
 type Log = (level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void;
 type TcpPlace = ListenPlace & { readonly kind: "tcp" };
 
-/** The listeners of one front end. */
+/** The listeners of one server thread. */
 export class Listeners {
   readonly #rpc: RpcServer;
   readonly #connectionsMax: number;
@@ -38,10 +38,10 @@ export class Listeners {
   readonly #undecided = new Set<Socket>();
   readonly #log: Log;
   readonly #rejections = new RareLines();
-  /** The newest certificates, and what they need of clients. */
+  /** The current certificates and client requirements. */
   #tls: ListenerTls | undefined;
 
-  /** `hasHttp` says that HTTP/1.1 is served besides HTTP/2. */
+  /** `hasHttp` enables HTTP/1.1 alongside HTTP/2. */
   constructor(
     rpc: RpcServer,
     options: {
@@ -64,9 +64,8 @@ export class Listeners {
   }
 
   /**
-   * Listens at a place. With `reusePort`, other threads listen there too, and the system
-   * distributes the connections. Resolves with the place and its port. Rejects with the system's
-   * error.
+   * Listens on an address. With `reusePort`, other threads share it and the kernel distributes the
+   * connections. Resolves with the address and its bound port, or rejects with the system error.
    */
   async open(place: ListenPlace, tls: ListenerTls | undefined, reusePort = false): Promise<ListenPlace> {
     this.#tls = tls;
@@ -141,18 +140,15 @@ export class Listeners {
   }
 
   /**
-   * Shows these certificates to new connections. If they are not valid, it throws the error of
-   * node:tls and keeps the old ones.
+   * Uses these certificates for new connections. If they are invalid, throws the node:tls error and
+   * keeps the old ones.
    */
   renew(tls: ListenerTls): void {
     for (const listener of this.#secure) listener.setSecureContext(tls);
     this.#tls = tls;
   }
 
-  /**
-   * Stops accepting, and ends the connections that are in the middle of their handshake. The others
-   * stay with the rpc server.
-   */
+  /** Stops accepting and aborts pending handshakes. Established connections stay with the RPC server. */
   close(): void {
     for (const listener of this.#listeners) listener.close();
     for (const socket of this.#undecided) socket.destroy();
@@ -161,8 +157,8 @@ export class Listeners {
 }
 
 /**
- * Ends a connection if the rules refuse its client, although the client's certificate was verified.
- * Returns whether it did.
+ * Closes a connection whose certificate passed verification but is rejected by the rules. Returns
+ * whether it did.
  */
 export function isRefused(socket: TLSSocket, tls: ListenerTls | undefined): boolean {
   const rules = tls?.rules;
@@ -173,9 +169,9 @@ export function isRefused(socket: TLSSocket, tls: ListenerTls | undefined): bool
 }
 
 /**
- * Finds a port on which several threads can listen together. First it listens there alone, because
- * another process may already share the port. The system would give our connections to that
- * process. Rejects with the system's error.
+ * Finds a port for several threads to share. Binds it exclusively first, because another process
+ * might already be sharing the port and would receive our connections. Rejects with the system
+ * error.
  */
 export async function findSharedPort(place: TcpPlace): Promise<TcpPlace> {
   const { servers, port } = await listenAt(createServer, place);
@@ -184,12 +180,12 @@ export async function findSharedPort(place: TcpPlace): Promise<TcpPlace> {
 }
 
 /**
- * Tells whether the system distributes the connections of one port among threads, and whether this
- * version of Node can ask for that.
+ * Returns whether the OS load-balances a port's connections across threads, and this Node.js
+ * version can request it.
  */
 export function canSharePort(): boolean {
   const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
   const isKnown = major > 23 || (major === 23 && minor >= 1) || (major === 22 && minor >= 12);
-  // Other systems refuse, or give all connections to the thread that listened last.
+  // Other systems either fail or give all connections to the last listener.
   return isKnown && process.platform === "linux";
 }

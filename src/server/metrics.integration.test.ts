@@ -1,6 +1,6 @@
 /**
- * Tests /metrics of a member with a disk. Dashboards made for etcd must find what they ask for, and
- * the values must be true.
+ * Tests /metrics on a member with a disk. Dashboards built for etcd must find their metrics, with
+ * correct values.
  */
 import assert from "node:assert/strict";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -15,7 +15,7 @@ const DOCUMENT = new URL("../../docs/compatibility.md", import.meta.url);
 const BEGIN = "<!-- metrics: written by src/server/metrics.integration.test.ts -->\n";
 const END = "<!-- end of metrics -->";
 
-void test("Metrics have etcd's names, types and true values", async (context) => {
+void test("metrics have etcd's names and types, and correct values", async (context) => {
   const began = performance.now();
   const directory = await mkdtemp(path.join(tmpdir(), "d-engine-metrics-"));
   context.after(() => rm(directory, { recursive: true, force: true }));
@@ -85,7 +85,7 @@ void test("Metrics have etcd's names, types and true values", async (context) =>
   );
 });
 
-void test("Every metric of etcd exists here, or docs/compatibility.md says why not", async (context) => {
+void test("every etcd metric exists here, or docs/compatibility.md explains why not", async (context) => {
   const { address } = await startServed(context);
   const ours = namesIn(await (await fetch(`http://${address}/metrics`)).text());
   const served = METRICS_ROWS.filter(({ instead }) => instead === undefined).flatMap(({ names }) => names);

@@ -1,6 +1,6 @@
 /**
- * The metrics of /metrics: those of the engine, of the process, and of the server's calls. They have
- * etcd's names where dashboards expect them. Calls are counted while they run.
+ * The /metrics endpoint: engine, process and RPC metrics, under etcd's names where dashboards
+ * expect them. Calls are counted as they run.
  */
 import { readdirSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
@@ -30,22 +30,22 @@ interface Labels {
 export class Metrics {
   readonly contentType: string = METRICS_CONTENT_TYPE;
   readonly #counts: CallCounts;
-  /** The labels of each method, in the order in which the methods are counted. */
+  /** Labels per method, in counter order. */
   readonly #labels: Labels[] = [];
   readonly #backend: Backend;
   #running: Promise<unknown> = Promise.resolve();
   #next: Promise<Uint8Array> | undefined;
 
   /**
-   * `counts` must have a place for each method that counted() is called with. Every front end must
-   * call it in the same order.
+   * `counts` must have a slot for every method passed to counted(). All server threads must
+   * register methods in the same order.
    */
   constructor(backend: Backend, counts: CallCounts) {
     this.#backend = backend;
     this.#counts = counts;
   }
 
-  /** Returns the method with its calls counted. */
+  /** Wraps a method so that its calls are counted. */
   counted(served: ServedMethod): ServedMethod {
     const [, service = "", name = ""] = served.method.path.split("/");
     const number = this.#labels.push({ grpc_type: TYPES[served.kind], grpc_service: service, grpc_method: name }) - 1;
@@ -79,8 +79,8 @@ export class Metrics {
   #callMetrics(): string[] {
     const counts = this.#counts;
     const started = this.#labels.map((labels, method) => ({ labels: { ...labels }, value: counts.startedOf(method) }));
-    // All codes are listed, also those that did not occur. If a series began with its first
-    // failure, there would be no rate that shows the failure.
+    // Export every code, even at zero. A series that first appeared with a failure would not show
+    // that failure in its rate.
     const handled = this.#labels.flatMap((labels, method) =>
       CODE_NAMES.map((grpc_code, code) => ({ labels: { ...labels, grpc_code }, value: counts.handledOf(method, code) })),
     );
@@ -91,16 +91,20 @@ export class Metrics {
     });
     const { receivedBytes, sentBytes } = counts;
     return [
-      counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages that came from clients.", receivedBytes),
-      counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages that were sent to clients.", sentBytes),
+      counter(
+        "etcd_network_client_grpc_received_bytes_total",
+        "Total number of message bytes received from clients.",
+        receivedBytes,
+      ),
+      counter("etcd_network_client_grpc_sent_bytes_total", "Total number of message bytes sent to clients.", sentBytes),
       counter(
         "d_engine_unauthenticated_evictions_total",
         "Unauthenticated requests and connections that were evicted.",
         counts.evictions,
       ),
-      metric("counter", "grpc_server_started_total", "Calls that have begun.", started),
-      metric("counter", "grpc_server_handled_total", "Calls that have ended, by their code.", handled),
-      metric("histogram", name, "How long the unary calls of each method took.", durations),
+      metric("counter", "grpc_server_started_total", "Total number of RPCs started on the server.", started),
+      metric("counter", "grpc_server_handled_total", "Total number of RPCs completed on the server, by status code.", handled),
+      metric("histogram", name, "Latency of unary RPCs in seconds, by method.", durations),
     ];
   }
 }
@@ -109,22 +113,24 @@ function processMetrics(): string[] {
   const { user, system } = process.cpuUsage();
   const startedAt = Math.round(performance.timeOrigin / 1e3);
   return [
-    labelled("etcd_server_version", "Always 1. The label names the version of etcd's API.", { server_version: ETCD_VERSION }),
-    labelled("etcd_cluster_version", "Always 1. The label names the cluster's version of etcd's API.", {
+    labelled("etcd_server_version", "Version of the etcd API, in the server_version label. Always 1.", {
+      server_version: ETCD_VERSION,
+    }),
+    labelled("etcd_cluster_version", "Cluster version of the etcd API, in the cluster_version label. Always 1.", {
       cluster_version: ETCD_CLUSTER_VERSION,
     }),
-    gauge("process_resident_memory_bytes", "The resident memory of the process, in bytes.", process.memoryUsage.rss()),
-    counter("process_cpu_seconds_total", "The processor time of the process, in seconds.", (user + system) / 1e6),
-    gauge("process_start_time_seconds", "When the process began, in seconds since 1970.", startedAt),
-    ...["process_open_fds", "os_fd_used"].map((name) => gauge(name, "File descriptors that are open.", openFiles())),
-    ...["process_max_fds", "os_fd_limit"].map((name) => gauge(name, "File descriptors that may be open.", openFilesMax())),
+    gauge("process_resident_memory_bytes", "Resident memory size in bytes.", process.memoryUsage.rss()),
+    counter("process_cpu_seconds_total", "Total user and system CPU time spent in seconds.", (user + system) / 1e6),
+    gauge("process_start_time_seconds", "Start time of the process since the Unix epoch in seconds.", startedAt),
+    ...["process_open_fds", "os_fd_used"].map((name) => gauge(name, "Number of open file descriptors.", openFiles())),
+    ...["process_max_fds", "os_fd_limit"].map((name) => gauge(name, "Maximum number of open file descriptors.", openFilesMax())),
   ];
 }
 
-/** Returns undefined if the system does not say. */
+/** Returns undefined if the OS does not report it. */
 function openFiles(): number | undefined {
   try {
-    // One is subtracted for the descriptor that reading the directory takes.
+    // Subtract the descriptor used to read the directory.
     return readdirSync("/proc/self/fd").length - 1;
   } catch {
     return undefined;

@@ -1,6 +1,6 @@
 /**
- * Tests a process that may have few files open. Neither its clients nor a short lack of descriptors
- * may end its node.
+ * Tests a process with a low open-file limit. Neither clients nor a brief descriptor shortage may
+ * stop its node.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -18,7 +18,7 @@ import { until } from "../host/test/until.ts";
 const FILES_MAX = 256;
 const skip = process.platform === "win32" ? "there is no ulimit" : false;
 
-/** Starts the application. It ends with the test. */
+/** Starts the application and stops it when the test ends. */
 async function start(context: TestContext): Promise<{ readonly address: string; ask(order: string): Promise<string> }> {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-files-"));
   const program = fileURLToPath(new URL("test/few-files-application.js", import.meta.url));
@@ -45,7 +45,7 @@ async function start(context: TestContext): Promise<{ readonly address: string; 
   return { address: await next(), ask };
 }
 
-test("idle connections do not take the descriptors that the node needs", { skip, timeout: 120_000 }, async (context) => {
+test("idle connections do not use up the descriptors that the node needs", { skip, timeout: 120_000 }, async (context) => {
   const { address, ask } = await start(context);
   const [host, port] = address.split(":") as [string, string];
   const closed = new Set<Socket>();
@@ -58,14 +58,14 @@ test("idle connections do not take the descriptors that the node needs", { skip,
   while (closed.size < FILES_MAX) await setTimeout(20);
   assert.equal(await ask("fill"), "ready ");
   assert.ok(closed.size < sockets.length - FILES_MAX / 2, `${closed.size} of ${sockets.length} were refused`);
-  // When some connections have ended, there are free descriptors again.
+  // Closing connections frees descriptors.
   for (const socket of sockets) socket.destroy();
   let response: Response | undefined;
   await until(async () => (response = await fetch(`http://${address}/health`).catch(() => undefined)) !== undefined);
   assert.equal(response?.status, 200);
 });
 
-test("a node waits while its process has no free descriptor, and then continues", { skip, timeout: 120_000 }, async (context) => {
+test("a node waits while its process is out of descriptors, then continues", { skip, timeout: 120_000 }, async (context) => {
   const { ask } = await start(context);
   assert.equal(await ask("starve"), "ready ");
   assert.equal(await ask("fill"), "ready ");

@@ -1,24 +1,24 @@
 /**
- * Keeps file descriptors free for the node. Each connection takes one, and so does each file of the
- * log. A member that cannot open the next file of its log acknowledges nothing any more. So clients
- * never get the last descriptors of the process.
+ * Reserves file descriptors for the node. Connections and log files each take one, and a member
+ * that cannot open its next log file stops acknowledging writes, so clients must never get the
+ * process's last descriptors.
  *
- * The system gives each new connection the lowest number that is free. If that is one of the last
- * numbers, all others are taken. So nothing has to be counted.
+ * The kernel assigns each new connection the lowest free descriptor. A number near the limit
+ * therefore means that all lower ones are in use, and nothing needs to be counted.
  */
 import { readFileSync } from "node:fs";
 import type { Socket } from "node:net";
 
 /**
- * An eighth of the files that the process may open is kept free, within these bounds. A node has
- * about twenty files open, and a few connections to each peer.
+ * An eighth of the open-file limit is reserved, clamped to this range. A node has about twenty open
+ * files, plus a few connections per peer.
  */
 const RESERVE_MIN = 32;
 const RESERVE_MAX = 256;
-/** The shortest time between two reports of refused connections. */
+/** Minimum interval between reports of refused connections. */
 const TELL_MS = 60_000;
 
-/** Returns how many files the process may open, or undefined if the system does not say. */
+/** Returns the process's open-file limit, or undefined if the OS does not report it. */
 export function openFilesMax(): number | undefined {
   try {
     const max = /^Max open files +(\d+)/m.exec(readFileSync("/proc/self/limits", "utf8"))?.[1];
@@ -28,27 +28,27 @@ export function openFilesMax(): number | undefined {
   }
 }
 
-/** Returns the file descriptor of a socket, or -1 if the system does not tell it. */
+/** Returns a socket's file descriptor, or -1 if it is unavailable. */
 export function descriptorOf(socket: Socket): number {
-  // Node has no public way to ask for the number.
+  // Node.js has no public API for this.
   const { _handle: handle } = socket as unknown as { readonly _handle?: { readonly fd?: number } | null };
   return handle?.fd ?? -1;
 }
 
-/** Closes connections that would take one of the last descriptors. */
+/** Closes connections that would take a reserved descriptor. */
 export class DescriptorReserve {
-  /** The first descriptor that no client gets. */
+  /** The lowest reserved descriptor. */
   readonly #end: number;
   readonly #onRefused: () => void;
   #toldAt = Number.NEGATIVE_INFINITY;
 
-  /** `onRefused` is called at the first refusal, and then at most once a minute. */
+  /** `onRefused` is called for the first refused connection, and then at most once a minute. */
   constructor(onRefused: () => void, filesMax: number = openFilesMax() ?? Number.POSITIVE_INFINITY) {
     this.#end = filesMax - Math.min(RESERVE_MAX, Math.max(RESERVE_MIN, Math.floor(filesMax / 8)));
     this.#onRefused = onRefused;
   }
 
-  /** Must be called first with each accepted connection. */
+  /** Must be called on each accepted connection before anything else. */
   check(socket: Socket): void {
     if (descriptorOf(socket) < this.#end) return;
     socket.destroy();

@@ -1,4 +1,4 @@
-/** The options of serve(): what they mean, how they are checked, and which defaults they have. */
+/** The options of serve(), with their validation and defaults. */
 import { resolveLoginOptions, type AuthOptions, type LoginOptions } from "../api/logins/login-options.ts";
 import { checkChoice, checkOptions, describeValue } from "../client/checks.ts";
 import { availableParallelism } from "node:os";
@@ -13,131 +13,122 @@ import { usableMemory } from "../host/node-memory.ts";
 import { checkAdvertised } from "./advertised.ts";
 import { isLocal, parsePlace, type ListenPlace } from "./listen-addresses.ts";
 
-/** The certificates of a server. */
+/** A server's TLS configuration. */
 export interface ServerTlsOptions {
   /**
-   * Paths, or the PEM text itself. The server looks at the files every 5 seconds, and uses new
+   * File paths or PEM contents. The server polls the files every 5 seconds and reloads new
    * certificates without a restart.
    */
   readonly cert: string | Uint8Array;
   readonly key: string | Uint8Array;
-  /** The authorities whose client certificates are accepted. */
+  /** The CAs trusted for client certificates. */
   readonly ca?: string | Uint8Array | undefined;
-  /** Refuses clients that show no certificate. It needs `ca`. */
+  /** Rejects clients that present no certificate. Requires `ca`. */
   readonly requireClientCert?: boolean | undefined;
   /**
-   * Lists of revoked certificates, as files or as PEM. A client whose certificate is on a list is
-   * refused. Replaced files are read again. It needs `ca`.
+   * Certificate revocation lists, as files or PEM. Clients with a revoked certificate are rejected.
+   * Replaced files are reloaded. Requires `ca`.
    */
   readonly crl?: string | Uint8Array | undefined;
   /**
-   * A client's certificate must name one of these hosts or IP addresses. Default: any. It needs
+   * A client certificate must match one of these hosts or IP addresses. Default: any. Requires
    * `requireClientCert`.
    */
   readonly certHosts?: readonly string[] | undefined;
-  /**
-   * A client's certificate must have one of these common names. Default: any. It needs
-   * `requireClientCert`.
-   */
+  /** A client certificate must have one of these common names. Default: any. Requires `requireClientCert`. */
   readonly certNames?: readonly string[] | undefined;
   /**
    * A client's certificate must have one of these URIs, such as a SPIFFE ID. One that ends in "/*"
    * matches every URI below it. Default: any. It needs `requireClientCert`.
    */
   readonly certUris?: readonly string[] | undefined;
-  /** Lists the ciphers as node:tls does. Default: what Node.js prefers, from TLS 1.2 on. */
+  /** Cipher list in node:tls format. Default: the Node.js preferences, for TLS 1.2 and later. */
   readonly ciphers?: string | undefined;
   readonly minVersion?: "TLSv1.2" | "TLSv1.3" | undefined;
   readonly maxVersion?: "TLSv1.2" | "TLSv1.3" | undefined;
 }
 
-/** These options say what is served besides gRPC, and who may use it. */
+/** What is served besides gRPC, and who may access it. */
 export interface HttpOptions {
   readonly allowedHosts?: readonly string[] | undefined;
   readonly allowedOrigins?: readonly string[] | undefined;
   readonly gateway?: boolean | undefined;
-  /** Says who may read /metrics while auth is on. Default "open". */
+  /** Who may read /metrics while auth is enabled. Default "open". */
   readonly metrics?: MetricsAccess | undefined;
 }
 
-/** "open" needs no login. "user" needs any user, and "root" one with the role root. */
+/** "open" requires no authentication, "user" any authenticated user, and "root" a user with the root role. */
 export type MetricsAccess = "open" | "user" | "root";
 
 /** The options of serve(). */
 export interface ServeOptions {
   /**
-   * One or several places to listen at. Default "127.0.0.1:2379".
+   * One or more addresses to listen on. Default "127.0.0.1:2379".
    *
-   * "host:port" is a TCP address. Port 0 takes a free port. An address that other machines can
-   * reach needs `tls` or `insecure`. "unix:PATH" is a socket in the file system, in clear text.
-   * Every process that may write to the file may use it. "unixs:PATH" is a socket that uses `tls`.
-   * With `tls`, "http://host:port" is still in clear text.
+   * "host:port" is a TCP address, where port 0 picks a free port. An address reachable from other
+   * machines requires `tls` or `insecure`. "unix:PATH" is a plaintext Unix domain socket, open to
+   * any process with write access to the file. "unixs:PATH" is a Unix domain socket that uses
+   * `tls`. "http://host:port" stays plaintext even with `tls`.
    */
   readonly listen?: string | readonly string[] | undefined;
   /**
-   * The URLs at which clients reach this member. Every member tells them to clients. There are at
-   * most 16 URLs of 256 bytes. Default: the addresses where the server listens. The host of a
-   * wildcard address is replaced by the host at which other members find this one.
+   * The client URLs of this member, which every member reports to clients. At most 16 URLs of up to
+   * 256 bytes each. Default: the listen addresses, with a wildcard host replaced by the host of
+   * this member's peer address.
    */
   readonly advertise?: readonly string[] | undefined;
   readonly tls?: ServerTlsOptions | undefined;
-  /** How clients log in once auth is enabled: tokens, passwords and certificates. */
+  /** How clients authenticate once auth is enabled: tokens, passwords and certificates. */
   readonly auth?: AuthOptions | undefined;
-  /** Allows clear text for everybody who reaches the port. They can read and write everything. */
+  /** Allows plaintext access. Anyone who can reach the port can read and write everything. */
   readonly insecure?: true | undefined;
   /**
    * Serves etcd's JSON gateway, /kv, /health, /livez, /readyz, /version and /metrics. Default true.
    *
-   * Requests with a foreign Host or Origin are refused, so that other web pages cannot use the
-   * server. `allowedHosts` and `allowedOrigins` name those that are allowed although they are not
-   * addresses of this machine. "*" allows all. Under TLS every Host is allowed, because the browser
-   * compares it with the certificate. `gateway: false` leaves out etcd's JSON gateway.
+   * Requests with an unrecognized Host or Origin are rejected, so that other websites cannot use
+   * the server. `allowedHosts` and `allowedOrigins` list those to allow in addition to this
+   * machine's addresses, and "*" allows all. With TLS any Host is allowed, because the browser
+   * verifies it against the certificate. `gateway: false` disables etcd's JSON gateway.
    */
   readonly http?: boolean | HttpOptions | undefined;
-  /**
-   * The size of the largest message of a client. Default 2 MiB, which is etcd's largest request and
-   * 512 KiB.
-   */
+  /** Maximum size of a client message. Default 2 MiB: etcd's maximum request size plus 512 KiB. */
   readonly requestBytesMax?: number | undefined;
-  /** The number of connections. Default 20,000. Several front ends share it evenly. */
+  /** Maximum number of connections, split evenly among server threads. Default 20,000. */
   readonly connectionsMax?: number | undefined;
   /**
-   * The number of calls and streams at a time on one connection. Default 10,000, because some
-   * clients open a stream for each watch.
+   * Maximum number of concurrent calls and streams per connection. Default 10,000, because some
+   * clients open a stream per watch.
    */
   readonly concurrentStreamsMax?: number | undefined;
   /**
-   * How long a watch may get nothing until it is told its progress, in milliseconds, if it has
-   * asked for such notices. Default 600,000.
+   * How long a watch that requested progress notifications may be idle before it is sent one, in
+   * milliseconds. Default 600,000.
    */
   readonly watchProgressNotifyMs?: number | undefined;
-  /**
-   * A client that sends nothing for this long gets a ping, in milliseconds. 0 means never. Default
-   * 60,000.
-   */
+  /** Idle time after which a client is pinged, in milliseconds. 0 disables pings. Default 60,000. */
   readonly keepaliveMs?: number | undefined;
-  /** The connection ends if the ping is not answered within this time. Default 20,000. */
+  /** The connection is closed if a ping is not acknowledged within this time. Default 20,000. */
   readonly keepaliveTimeoutMs?: number | undefined;
   /**
-   * The number of threads that read requests and write answers, including the caller's own: 1 to
-   * 32. The system distributes the connections.
+   * Number of server threads that read requests and write responses, including the calling thread:
+   * 1 to 32. The kernel distributes connections among them.
    *
-   * Default: the processor's cores minus two, at least 1, at most 8, and at most one for each 256
-   * MiB that the process may use. More than one needs Linux, Node 22.12 or later, and an engine
-   * whose node has its own thread. Otherwise there is only one. `Server.frontEnds` tells the
-   * number.
+   * Default: the number of CPU cores minus two, at least 1, at most 8, and at most one per 256 MiB
+   * available to the process. More than one requires Linux, Node.js 22.12 or later, and an engine
+   * whose node runs in its own thread; otherwise only one is used. `Server.frontEnds` reports the
+   * actual number.
    */
   readonly frontEnds?: number | undefined;
 }
 
-/** The certificate for clients, its source, and the terms for clients. */
+/** The certificate presented to clients, its source, and the requirements on clients. */
 export interface ClientCertificate {
   readonly source: CertificateSource;
   readonly current: Certificate;
   readonly terms: TlsTerms;
 }
 
-/** The terms on which clients are accepted. They stay the same when the certificate is renewed. */
+/** Requirements on clients, which are unaffected by certificate rotation. */
 export interface TlsTerms extends Pick<NodeTlsOptions, "ciphers" | "minVersion" | "maxVersion"> {
   readonly requireClientCert: boolean;
   readonly certNames: readonly string[] | undefined;
@@ -145,12 +136,12 @@ export interface TlsTerms extends Pick<NodeTlsOptions, "ciphers" | "minVersion" 
   readonly certUris: readonly string[] | undefined;
 }
 
-/** The options for node:tls. `rules` refuse some clients after their certificate was verified. */
+/** Options for node:tls. `rules` can reject a client after its certificate has been verified. */
 export interface ListenerTls extends NodeTlsOptions {
   readonly rules?: CertificateRules | undefined;
 }
 
-/** The options after all checks, with defaults. */
+/** Validated options, with defaults applied. */
 export interface ResolvedServeOptions {
   readonly listen: readonly ListenPlace[];
   readonly advertise: readonly string[] | undefined;
@@ -164,11 +155,11 @@ export interface ResolvedServeOptions {
   readonly watchProgressNotifyMs: number;
   readonly keepaliveMs: number;
   readonly keepaliveTimeoutMs: number;
-  /** The number of threads that the caller has asked for. There may be fewer. */
+  /** The requested number of threads. The actual number may be lower. */
   readonly frontEnds: number;
   /**
-   * The memory of all front ends together. The first bound is for requests that are incomplete or
-   * not answered, the second for answers that clients have not read.
+   * Memory limits across all server threads: the first for incomplete or pending requests, the
+   * second for responses that clients have not read.
    */
   readonly requestsBytesMax: number;
   readonly answersBytesMax: number;
@@ -207,11 +198,11 @@ const WIRE_REQUEST_BYTES_MAX = 2_097_152;
 const LISTENERS_MAX = 16;
 /** The largest value of `concurrentStreamsMax`. */
 export const STREAMS_CEILING = 1_000_000;
-/** The largest number of threads of one server. */
+/** Maximum number of threads per server. */
 export const FRONT_ENDS_MAX = 32;
-/** The largest number of threads without the option `frontEnds`. */
+/** Maximum number of threads when `frontEnds` is not set. */
 const FRONT_ENDS_DEFAULT_MAX = 8;
-/** Etcd has the same default. */
+/** Same default as etcd. */
 const WATCH_PROGRESS_NOTIFY_MS = 600_000;
 
 /** Throws INVALID_ARGUMENT. */
@@ -258,7 +249,7 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
   };
 }
 
-/** Checks the options of TLS and reads the certificate. Throws INVALID_ARGUMENT. */
+/** Validates the TLS options and loads the certificate. Throws INVALID_ARGUMENT. */
 function resolveTls(tls: ServerTlsOptions): ClientCertificate {
   checkOptions(tls, KNOWN_TLS, "tls");
   const {
@@ -283,7 +274,7 @@ function resolveTls(tls: ServerTlsOptions): ClientCertificate {
   checkCertUris(certUris, "tls.certUris");
   if ((certNames ?? certHosts ?? certUris) !== undefined && !requireClientCert)
     throw invalidArgument("tls.requireClientCert", "it must be true if certNames, certHosts or certUris are given");
-  // Clients may trust any authority and use any name, so neither is checked here.
+  // Clients may trust any CA and use any name, so neither is checked here.
   const source: CertificateSource = {
     option: "tls",
     cert,
@@ -303,7 +294,7 @@ function resolveTls(tls: ServerTlsOptions): ClientCertificate {
   return { source, current: readCertificate(source), terms: { requireClientCert, certNames, certHosts, certUris, ...versions } };
 }
 
-/** Returns the options for node:tls: the certificate that is in use, and the terms for clients. */
+/** Builds the node:tls options from the current certificate and the requirements on clients. */
 export function listenerTls({ cert, key, ca, revoked }: Certificate, terms: TlsTerms): ListenerTls {
   const { requireClientCert, certNames: names, certHosts: hosts, certUris: uris, ...versions } = terms;
   const clients = ca === undefined ? {} : { ca, requestCert: true, rejectUnauthorized: requireClientCert };

@@ -1,4 +1,4 @@
-/** Tests that every way in reaches the audit log, once, and that no secret does. */
+/** Tests that every entry point reaches the audit log exactly once, and that no secret does. */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import path from "node:path";
@@ -32,7 +32,7 @@ function linesOf(text: string): readonly string[] {
     });
 }
 
-test("Each change and each denial has one line, whichever way it has come in", SOON, async (context) => {
+test("each change and each denial logs one line, whichever entry point it used", SOON, async (context) => {
   const to = path.join(temporaryDirectory(context), "audit");
   const { engine, address, client } = await startWithUsers(context, {}, { audit: { to } });
   const token = await tokenOf(address, "ann");
@@ -99,13 +99,13 @@ test("Each change and each denial has one line, whichever way it has come in", S
   ]);
 });
 
-test("A change of the members has a line, and so has a write whose caller does not wait for it", SOON, async (context) => {
+test("a membership change is logged, as is a write whose caller does not wait for it", SOON, async (context) => {
   const to = path.join(temporaryDirectory(context), "audit");
   const peer = { listen: `127.0.0.1:${(await freePorts(1))[0]}` };
   const { engine, client } = await startServed(context, {}, { peer, audit: { to } });
   const request = { peerURLs: ["http://127.0.0.1:1"], isLearner: true };
   const { member } = await client.call("etcdserverpb.Cluster", "MemberAdd", request);
-  // The server does the same with the writes of a connect() whose stream ends.
+  // The server does the same with the writes of a connect() client whose stream ends.
   const { context: own, gate } = internalsOf(engine)!;
   const calls = new UserCalls(own, gate, createCaller({ user: "ann" }));
   const batch = new CommandBatch();
@@ -116,7 +116,7 @@ test("A change of the members has a line, and so has a write whose caller does n
   assert.deepEqual(linesOf(readFileSync(to, "utf8")), [`@net MemberAdd ${member!.ID} 127.0.0.1:1 ok`, "ann@ Put a unknown"]);
 });
 
-test("An audit log that cannot be made is refused before the node starts", async (context) => {
+test("an audit log that cannot be created is rejected before the node starts", async (context) => {
   const to = path.join(temporaryDirectory(context), "none", "audit");
   await assert.rejects(Engine.open({ dataDir: "memory:", audit: { to } }), {
     code: "INVALID_ARGUMENT",
@@ -124,7 +124,7 @@ test("An audit log that cannot be made is refused before the node starts", async
   });
 });
 
-test("No secret reaches the log, the audit log or an error, and monitoring names nobody", SOON, async (context) => {
+test("no secret reaches the log, the audit log or an error, and monitoring names no user", SOON, async (context) => {
   const [metricsPort, peerPort] = await freePorts(2);
   const { program, address } = await startServer(context, [
     ...["--audit-log", "stdout", "--log-level", "debug", "--bcrypt-cost", "4", "--front-ends", "2", "--metrics-access", "user"],
@@ -147,7 +147,7 @@ test("No secret reaches the log, the audit log or an error, and monitoring names
   const tokens = [await tokenOf(address, "root", password), await tokenOf(address, "NAMEDuser", "x")] as const;
   const [asRoot, asUser] = tokens.map((token) => ({ headers: ["token", token] }));
   const put = { key: bytes("NAMEDprefix/1"), value: bytes(value) };
-  // Each connection may reach the other front end.
+  // Each connection may reach a different server thread.
   for (let i = 0; i < 12; i++) await new WireClient(context, address).call(KV, "Put", put, asRoot);
   await client.call(KV, "Txn", { compare: [{ key: put.key, value: put.value }], failure: [{ request_put: put }] }, asRoot);
   await client.call(AUTH, "UserChangePassword", { name: "NAMEDuser", password: `${password}2` }, asRoot);
@@ -192,28 +192,33 @@ test("No secret reaches the log, the audit log or an error, and monitoring names
 });
 
 for (const fault of ["a full disk", "a pipe that nobody reads", "a closed pipe"]) {
-  test(`With ${fault} under its audit log, a server goes on serving, says so, and ends when told`, LINUX, async (context) => {
-    const to = fault === "a full disk" ? "/dev/full" : "stdout";
-    const { program, address } = await startServer(context, [
-      "--audit-log",
-      to,
-      "--audit-buffer-bytes",
-      "65536",
-      "--unsafe-no-fsync",
-    ]);
-    if (fault === "a closed pipe") program.child.stdout!.destroy();
-    else program.child.stdout!.pause();
-    const client = new WireClient(context, address);
-    const request = { key: bytes("k".repeat(250)) };
-    const dropped = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
-    // Small rounds let the writer fill the pipe before the buffer is full.
-    for (let round = 0; round < 40; round++) await Promise.all(Array.from({ length: 50 }, () => client.call(KV, "Put", request)));
-    assert.match(await dropped(), /d_engine_audit_dropped_lines_total [1-9]/);
-    assert.equal((await client.call(KV, "Range", request)).kvs[0]?.version, 2_000);
-    const exited = new Promise((resolve) => program.child.once("exit", resolve));
-    program.child.kill("SIGTERM");
-    assert.equal(await exited, 0);
-    program.child.stdout!.destroy();
-    await program.said(/the audit log is not complete/);
-  });
+  test(
+    `with ${fault} under its audit log, a server keeps serving, reports the problem, and shuts down on request`,
+    LINUX,
+    async (context) => {
+      const to = fault === "a full disk" ? "/dev/full" : "stdout";
+      const { program, address } = await startServer(context, [
+        "--audit-log",
+        to,
+        "--audit-buffer-bytes",
+        "65536",
+        "--unsafe-no-fsync",
+      ]);
+      if (fault === "a closed pipe") program.child.stdout!.destroy();
+      else program.child.stdout!.pause();
+      const client = new WireClient(context, address);
+      const request = { key: bytes("k".repeat(250)) };
+      const dropped = async (): Promise<string> => (await fetch(`http://${address}/metrics`)).text();
+      // Small rounds let the writer fill the pipe before the buffer fills.
+      for (let round = 0; round < 40; round++)
+        await Promise.all(Array.from({ length: 50 }, () => client.call(KV, "Put", request)));
+      assert.match(await dropped(), /d_engine_audit_dropped_lines_total [1-9]/);
+      assert.equal((await client.call(KV, "Range", request)).kvs[0]?.version, 2_000);
+      const exited = new Promise((resolve) => program.child.once("exit", resolve));
+      program.child.kill("SIGTERM");
+      assert.equal(await exited, 0);
+      program.child.stdout!.destroy();
+      await program.said(/the audit log is not complete/);
+    },
+  );
 }

@@ -1,6 +1,7 @@
 /**
- * Checks that users, roles and permissions work as in etcd 3.7: call by call, and at their edges.
- * Each scene also runs with a real etcd. serve.auth-logins.integration.test.ts has the logins.
+ * Tests that users, roles and permissions match etcd 3.7, call by call and in edge cases. Each
+ * scenario also runs against a real etcd. serve.auth-logins.integration.test.ts covers
+ * authentication.
  */
 import { describe } from "node:test";
 import { grant, idOf, keys, passwordOf, READ, READ_WRITE, WRITE, type Right } from "./test/auth/accounts.ts";
@@ -13,13 +14,13 @@ import { until } from "../host/test/until.ts";
 
 const MANAGEMENT = invalid("invalid auth management");
 const LOGIN_FAILED = invalid("authentication failed, invalid user ID or password");
-/** The bcrypt hash of "moved", with the cost 4. */
+/** The bcrypt hash of "moved" at cost 4. */
 const HASH = "$2a$04$abcdefghijklmnopqrstuurJqCfJI7ovojgVEfWtmBremWPaDP8Ju";
 
 const range = (key: string, end?: string): Call => call("KV.Range", keys(key, end));
 const logIn = (name: string, password: string): Call => call("Auth.Authenticate", { name, password });
 
-/** Returns what a junk token gets, given what a call without a token gets. */
+/** Returns the expected outcome for a junk token, given the outcome without a token. */
 function withJunk(s: Scene, withoutToken: string): string {
   if (withoutToken.startsWith(OK) || withoutToken === NO_USER) return BAD_TOKEN;
   if (withoutToken === inBand(NO_USER)) return inBand(BAD_TOKEN);
@@ -28,11 +29,11 @@ function withJunk(s: Scene, withoutToken: string): string {
       etcd: unknown(BAD_TOKEN),
       ours: BAD_TOKEN,
     });
-  // The request itself is wrong, and that is checked first.
+  // The request itself is invalid, which is checked first.
   return withoutToken;
 }
 
-void describe("Users and roles work as in etcd", { concurrency: true }, () => {
+void describe("users and roles work as in etcd", { concurrency: true }, () => {
   scene("Each call gives each kind of user the answer of the table", async (start) => {
     const s = await start();
     await prepareTable(s);
@@ -144,7 +145,7 @@ async function users(s: Scene): Promise<void> {
     logIn("certified", "p"),
     s.differs("A login that fails always gets the same answer", { etcd, ours: LOGIN_FAILED }),
   );
-  // Clients send the token that has ended along with their new login.
+  // Clients send their invalidated token when they reauthenticate.
   s.tokens.set("junk", "junk");
   await s.expect("junk", logIn("u", passwordOf("u")), OK);
 
@@ -286,7 +287,7 @@ async function streams(s: Scene): Promise<void> {
   );
   await s.must(call("Auth.RoleRevokePermission", { role: "watcher", ...keys("taken") }));
   await s.put("kept");
-  // etcd looks at the rights only when a watch is created, so there is nothing more to ask it.
+  // etcd checks permissions only when a watch is created, so the rest does not apply to it.
   if (!s.differs("A stream is judged again", { etcd: false, ours: true })) return;
   await s.put("taken");
   await until(() => watches.messages.length === 5);

@@ -1,8 +1,9 @@
 /**
- * Logs in with real clients: Go's clientv3, Java's jetcd, Python's etcd3, npm's etcd3 and etcdctl.
- * Each one is refused with a wrong password and with a foreign key, logs in again when its token
- * has ended, takes a lock, and loses a watch with its right. The same programs run with a real
- * etcd, which keeps the watch. serve.language-clients.interop.test.ts names the variables that find them.
+ * Tests authentication with real clients: Go's clientv3, Java's jetcd, Python's etcd3, npm's etcd3
+ * and etcdctl. Each is rejected for a wrong password and for a forbidden key, reauthenticates when
+ * its token is invalidated, acquires a lock, and loses a watch when its permission is revoked. The
+ * same programs run against a real etcd, which keeps the watch.
+ * serve.language-clients.interop.test.ts lists the variables that locate them.
  */
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -18,7 +19,10 @@ import { comparable, etcdctl } from "./test/etcdctl.ts";
 const { ETCD_GO_CLIENT, ETCD_JAVA_CLASS_PATH, ETCD_PYTHON, NEWEST_ETCDCTL } = process.env;
 const PYTHON_CLIENT = fileURLToPath(new URL("../../src/server/test/peers/python/client.py", import.meta.url));
 
-/** The user app has its own prefix, that of Python's locks, and the role news to read the key news. */
+/**
+ * The user app has its own prefix, the prefix of Python's locks, and the role news for reading the
+ * key news.
+ */
 async function startWithApp(start: StartScene): Promise<Scene> {
   const s = await start();
   await s.addUser("app", [READ_WRITE, "app/", "app0"], [READ_WRITE, "/locks/", "/locks0"]);
@@ -29,7 +33,7 @@ async function startWithApp(start: StartScene): Promise<Scene> {
 
 runScenesAgainst("this server", "etcd 3.7");
 
-void describe("Real clients log in", { concurrency: 4 }, () => {
+void describe("real clients authenticate", { concurrency: 4 }, () => {
   for (const [name, variable, command] of [
     ["clientv3 in Go", "ETCD_GO_CLIENT", [ETCD_GO_CLIENT]],
     ["jetcd in Java", "ETCD_JAVA_CLASS_PATH", ["java", "-cp", ETCD_JAVA_CLASS_PATH, "JetcdClient"]],

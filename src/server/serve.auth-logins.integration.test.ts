@@ -1,6 +1,6 @@
 /**
- * Checks that tokens and certificates name their users as in etcd 3.7. Each scene also runs with a
- * real etcd. serve.auth-calls.integration.test.ts has the rights.
+ * Tests that tokens and certificates identify users as in etcd 3.7. Each scenario also runs against
+ * a real etcd. serve.auth-calls.integration.test.ts covers permissions.
  */
 import { generateKeyPairSync } from "node:crypto";
 import { writeFileSync } from "node:fs";
@@ -22,7 +22,7 @@ const WATCH_A = call("Watch.Watch", { create_request: keys("a") });
 const OLD_REVISION = invalid("revision of auth store is old");
 const TTL_SECONDS = 3;
 
-/** Starts a server with root, and with the user u, who may read and write the key a. */
+/** Starts a server with root and the user u, who may read and write the key a. */
 async function startWithUser(start: StartScene, ...settings: Parameters<StartScene>): Promise<Scene> {
   const s = await start(...settings);
   await s.addUser("u", [READ_WRITE, "a"]);
@@ -46,9 +46,9 @@ function signedTokens(context: TestContext, ttlSeconds: number): readonly string
   return ["--auth-token", `jwt,${files},sign-method=RS256,ttl=${ttlSeconds}s`];
 }
 
-/** Waits until a token has ended that is not used. `meanwhile` is called four times a second. */
+/** Waits long enough for an unused token to expire, calling `meanwhile` four times a second. */
 async function outlive(meanwhile: () => Promise<unknown>): Promise<void> {
-  // etcd looks for tokens that have ended once a second.
+  // etcd checks for expired tokens once a second.
   for (const endMs = Date.now() + TTL_SECONDS * 1_000 + 2_000; Date.now() < endMs; await sleep(250)) await meanwhile();
 }
 
@@ -58,7 +58,7 @@ async function restart(s: Scene): Promise<void> {
   await until(async () => (await s.ask("nobody", call("Auth.AuthStatus"))).outcome === OK);
 }
 
-void describe("Logins work as in etcd", { concurrency: true }, () => {
+void describe("authentication works as in etcd", { concurrency: true }, () => {
   scene("A token is taken from the same headers", async (start) => {
     const s = await startWithUser(start);
     await grpcHeaders(s, s.tokens.get("u")!);
@@ -164,7 +164,7 @@ void describe("Logins work as in etcd", { concurrency: true }, () => {
         [read, list],
       );
     }
-    // These calls come with root's certificate.
+    // These calls present root's certificate.
     s.tokens.set("junk", "junk");
     await s.expect("u", call("Auth.UserList"), DENIED);
     await s.expect("junk", READ_A, BAD_TOKEN);

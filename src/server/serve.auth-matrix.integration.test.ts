@@ -1,6 +1,7 @@
 /**
- * Tries every way into the server as every kind of user. The lists of RPCs, requests and paths come
- * from the server's own tables. So whatever is added there fails here until it has an expectation.
+ * Tries every entry point of the server as every kind of user. The lists of RPCs, requests and
+ * paths come from the server's own tables, so anything added there fails here until it has an
+ * expectation.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -18,7 +19,7 @@ type Send = (asked: Call, token: string | undefined) => Promise<Reply>;
 
 const ofRecipe = (outcome: string): string => (outcome === BAD_TOKEN ? outcome : unknown(outcome));
 
-/** Returns the attempts of one RPC in one way. */
+/** Returns the attempts for one RPC over one transport. */
 function attemptsOf(rpc: Call, send: Send): readonly Attempt[] {
   if (rpc.name === "Remote.Calls") return [];
   const refusal = rpc.name === "Watch.Watch" ? { refusal: inBand } : /^(Lock|Election)\./.test(rpc.name) && { refusal: ofRecipe };
@@ -31,14 +32,14 @@ function attemptsOf(rpc: Call, send: Send): readonly Attempt[] {
   }));
 }
 
-/** Returns the attempts of every path of the gateway. */
+/** Returns the attempts for every gateway path. */
 function gatewayAttempts(sendTo: (path: string) => Send): readonly Attempt[] {
   return RPCS.flatMap((rpc) => gatewayPathsOf(rpc.service, rpc.method).flatMap((path) => attemptsOf(rpc, sendTo(path))));
 }
 
 const headersOf = (name: string, token: string | undefined): string[] => (token === undefined ? [] : [name, token]);
 
-void test("Every RPC over gRPC serves only those who have the right", SOON, async (context) => {
+void test("every gRPC method serves only authorized users", SOON, async (context) => {
   const server = await PlantedServer.start(context);
   const send: Send = (asked, token) => server.ways.grpc(asked, headersOf("token", token));
   const reflection = RPCS.find(({ method }) => method === "ServerReflectionInfo")!;
@@ -46,33 +47,33 @@ void test("Every RPC over gRPC serves only those who have the right", SOON, asyn
   await server.tryAll([...RPCS, older].flatMap((rpc) => attemptsOf(rpc, send)));
 });
 
-void test("Every path of the gateway serves only those who have the right", SOON, async (context) => {
+void test("every gateway path serves only authorized users", SOON, async (context) => {
   const server = await PlantedServer.start(context);
   await server.tryAll(
     gatewayAttempts((path) => (asked, token) => server.ways.gateway(asked, headersOf("authorization", token), path)),
   );
 });
 
-void test("Every WebSocket serves only those who have the right", SOON, async (context) => {
+void test("every WebSocket serves only authorized users", SOON, async (context) => {
   const server = await PlantedServer.start(context);
-  // The paths of the older release lead to the same methods.
+  // The older release's paths lead to the same methods.
   await server.tryAll(
     gatewayAttempts((path) => (asked, token) => server.ways.webSocket(asked, token, path.replace("/v3/", "/v3beta/"))),
   );
 });
 
-void test("Every request of the protocol of connect() serves only those who have the right", SOON, async (context) => {
+void test("every connect() protocol request serves only authorized users", SOON, async (context) => {
   const server = await PlantedServer.start(context);
   await server.tryAll(remoteAttempts(server));
 });
 
-void test("Every other path of HTTP serves only those who have the right", SOON, async (context) => {
+void test("every other HTTP path serves only authorized users", SOON, async (context) => {
   const server = await PlantedServer.start(context);
   assert.deepEqual(routesWithoutCase(server), []);
   await server.tryAll(routeAttempts(server));
 });
 
-void test("The check notices a call that is served although it must be refused", SOON, async (context) => {
+void test("the check detects a call that is served when it should be denied", SOON, async (context) => {
   const server = await PlantedServer.start(context);
   const asRoot: Send = (asked) => server.ask("root", asked);
   const tryAsRoot = (name: string): Promise<void> =>

@@ -1,4 +1,4 @@
-/** Runs the auth scenes of the integration tier against a real etcd. */
+/** Runs the integration tier's auth scenarios against a real etcd. */
 import { runScenesAgainst } from "./test/auth/scene.ts";
 
 runScenesAgainst("etcd 3.7");

@@ -1,6 +1,6 @@
 /**
- * Tests three members, each with a front end. Each of them takes any request. Without a majority
- * they say that they cannot.
+ * Tests three members, each with a server. Any member accepts any request, and reports that it
+ * cannot serve without a quorum.
  */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
@@ -16,7 +16,7 @@ interface Members {
   readonly clients: readonly WireClient[];
 }
 
-/** Opens three members and waits until they are ready. They end with the test. */
+/** Opens three members and waits until they are ready. They close when the test ends. */
 async function openMembers(context: TestContext, options: Pick<EngineOptions, "limits"> = {}): Promise<Members> {
   const names = ["n1", "n2", "n3"];
   const bootstrap = await freeAddresses(names);
@@ -35,9 +35,9 @@ async function openMembers(context: TestContext, options: Pick<EngineOptions, "l
   return { engines, addresses, clients };
 }
 
-void test("Every member shows the alarm of a full member until that member has room", { timeout: 60_000 }, async (context) => {
+void test("every member shows a full member's alarm until that member has space", { timeout: 60_000 }, async (context) => {
   const { engines, addresses, clients } = await openMembers(context, { limits: { dataBytesMax: 2 << 20 } });
-  // A leader discards history to make room for the write that it has refused.
+  // A leader discards history to free space for the write that it rejected.
   const leader = engines.findIndex((engine) => engine.isLeader());
   const put = (key: string): Promise<unknown> =>
     clients[leader]!.outcome("etcdserverpb.KV", "Put", { key: bytes(key), value: new Uint8Array(300_000) });
@@ -59,7 +59,7 @@ void test("Every member shows the alarm of a full member until that member has r
 });
 
 void test(
-  "Any member takes any request; without a majority it is alive and answers serializable reads, but is not ready",
+  "any member accepts any request, and without a quorum it is live and serves serializable reads but is not ready",
   { timeout: 60_000 },
   async (context) => {
     const { engines, addresses, clients } = await openMembers(context);

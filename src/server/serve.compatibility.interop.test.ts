@@ -1,7 +1,7 @@
 /**
- * Compares this server with a real etcd, row by row, and checks that the matrix in
- * docs/compatibility.md says the same. If there is no etcd, it only checks that everything works
- * that the matrix calls served. UPDATE_COMPATIBILITY=1 writes the matrix again.
+ * Compares this server with a real etcd, row by row, and checks the result against the matrix in
+ * docs/compatibility.md. Without an etcd, it only checks that everything listed as served works.
+ * UPDATE_COMPATIBILITY=1 regenerates the matrix.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -16,7 +16,7 @@ import { isInstalled, startServed, WireClient } from "./test/wire.ts";
 const DOCUMENT = new URL("../../docs/compatibility.md", import.meta.url);
 const BEGIN = "<!-- matrix: written by src/server/serve.compatibility.interop.test.ts -->\n";
 const END = "<!-- end of matrix -->";
-/** The matrix is written for this version. */
+/** The matrix is generated against this version. */
 const HAS_ETCD =
   isInstalled("etcd") && spawnSync("etcd", ["--version"], { encoding: "utf8" }).stdout.includes("etcd Version: 3.4.");
 
@@ -36,10 +36,10 @@ async function verdict(row: Row, ours: WireClient, theirs: WireClient | undefine
   return `differs${told}`;
 }
 
-void test("The matrix of docs/compatibility.md agrees with a comparison with etcd", { timeout: 60_000 }, async (context) => {
+void test("the matrix in docs/compatibility.md matches a comparison with etcd", { timeout: 60_000 }, async (context) => {
   const theirs = HAS_ETCD ? new WireClient(context, await startEtcd(context)) : undefined;
   const { client: ours } = await startServed(context);
-  /** The lines of each RPC, in the order of the table of services. */
+  /** Each RPC's lines, in service table order. */
   const found = new Map<string, string[]>(methodRows().map(([service, name]) => [`${service}.${name}`, []]));
   const failures: string[] = [];
   for (const row of ROWS) {

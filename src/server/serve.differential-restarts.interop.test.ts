@@ -1,12 +1,12 @@
 /**
- * Sends the same random sequences of requests to etcd and to this server. Both run as processes
- * with their data on the disk, and are stopped, killed and started again meanwhile. There are
- * single servers and clusters of three, whose leaders change and whose members are asked in turn.
- * Everything that was acknowledged must be there, at the same revisions, and watches must continue
- * where they were.
+ * Sends the same random request sequences to etcd and this server, both running as on-disk
+ * processes that are stopped, killed and restarted along the way. Covers single servers and
+ * three-member clusters, whose leaders change and whose members are queried in turn. Every
+ * acknowledged write must survive at the same revision, and watches must resume where they left
+ * off.
  *
- * DIFFERENTIAL_SEED is the first seed. DIFFERENTIAL_PROCESS_SEEDS is the number of sequences of
- * each kind. DIFFERENTIAL_PROCESS_STEPS is the length of each sequence.
+ * DIFFERENTIAL_SEED is the first seed, DIFFERENTIAL_PROCESS_SEEDS the number of sequences of each
+ * kind, and DIFFERENTIAL_PROCESS_STEPS the length of each.
  */
 import assert from "node:assert/strict";
 import { rm } from "node:fs/promises";
@@ -35,7 +35,7 @@ const KINDS: readonly (readonly [what: string, members: number])[] = [
 for (const [what, members] of KINDS) {
   for (let seed = SEED; seed < SEED + SEEDS; seed++) {
     void test(
-      `All answers and events are the same as etcd's with ${what}, sequence ${seed}`,
+      `all responses and events match etcd's with ${what}, sequence ${seed}`,
       { skip: SKIP },
       async (context: TestContext) => {
         const open = (): ReturnType<typeof openProcesses> => openProcesses(members);
@@ -51,7 +51,7 @@ for (const [what, members] of KINDS) {
   }
 }
 
-void test("The comparison finds a server that loses an acknowledged write when it is killed", { skip: SKIP }, async () => {
+void test("the comparison detects a server that loses an acknowledged write when killed", { skip: SKIP }, async () => {
   const open = (): ReturnType<typeof openProcesses> =>
     openProcesses(1, (servers) => ({
       stop: (member, signal) => servers.stop(member, signal),
@@ -70,7 +70,7 @@ void test("The comparison finds a server that loses an acknowledged write when i
   assert.ok(difference !== undefined);
 });
 
-/** Calls again until a member answers without an error. It may refuse while there is no leader. */
+/** Retries until a member responds without an error, since it may reject calls while there is no leader. */
 async function insist<T>(call: () => Promise<T>): Promise<T> {
   for (let tries = 1; ; tries++) {
     try {
@@ -83,7 +83,7 @@ async function insist<T>(call: () => Promise<T>): Promise<T> {
 }
 
 void test(
-  "A lease ends with its keys in one revision although the leader that measured its time is killed",
+  "a lease and its keys expire in one revision even if the leader that was timing it is killed",
   { skip: SKIP, timeout: 60_000 },
   async (context) => {
     const play = async (whose: "etcd" | "ours"): Promise<unknown> => {

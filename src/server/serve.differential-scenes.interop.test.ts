@@ -1,7 +1,7 @@
 /**
- * Plays scenes that need waiting with a real etcd and with this server: leases end, and locks and
- * elections pass to the next client. It also plants faults into the answers of this server, which
- * the comparison must find.
+ * Runs time-dependent scenarios against a real etcd and this server: leases expire, and locks and
+ * elections pass to the next client. Also injects faults into this server's responses, which the
+ * comparison must detect.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -16,7 +16,7 @@ import { until } from "../host/test/until.ts";
 const SKIP = skipWithout();
 
 void test(
-  "A lease does not end early, and its end deletes its keys in one revision, in the order of the keys",
+  "a lease does not expire early, and expiry deletes its keys in key order at one revision",
   { skip: SKIP },
   async (context) => {
     await playBefore(context, async (client) => {
@@ -25,7 +25,7 @@ void test(
       await client.call("etcdserverpb.Lease", "LeaseGrant", { ID: id(5), TTL: 4 });
       const keys = ["z", "a", "m", "a/1"];
       for (const key of keys) await client.call("etcdserverpb.KV", "Put", { key: bytes(key), value: bytes("v"), lease: id(5) });
-      // One key leaves the lease, and one is deleted earlier.
+      // One key is detached from the lease, and one is deleted early.
       await client.call("etcdserverpb.KV", "Put", { key: bytes("m"), value: bytes("w") });
       await client.call("etcdserverpb.KV", "DeleteRange", { key: bytes("a") });
       await until(() => told.length === keys.length + 4, 15_000);
@@ -42,7 +42,7 @@ void test(
   },
 );
 
-void test("A lock passes to the next client that still waits and still has its lease", { skip: SKIP }, async (context) => {
+void test("a lock passes to the next client that is still waiting and still has its lease", { skip: SKIP }, async (context) => {
   await playBefore(context, async (client) => {
     const { told, close } = eventsOf(client);
     for (const n of [1, 2, 3, 4]) await client.call("etcdserverpb.Lease", "LeaseGrant", { ID: id(n), TTL: 600 });
@@ -71,7 +71,7 @@ void test("A lock passes to the next client that still waits and still has its l
 });
 
 void test(
-  "An election passes to the next candidate that still has its lease, and observers see every leader",
+  "an election passes to the next candidate that still has its lease, and observers see every leader",
   { skip: SKIP },
   async (context) => {
     await playBefore(context, async (client) => {
@@ -88,7 +88,7 @@ void test(
       })();
       const first = (await campaign(1)) as { leader: { rev: string } };
       await until(() => observed.length === 1);
-      // The answer is ignored. It depends on the version of etcd, because the candidate's key is
+      // Ignore the response, which depends on the etcd version because the candidate's key is
       // deleted.
       void campaign(2).catch(() => {});
       await keysUnder(client, "E", 2);
@@ -122,7 +122,7 @@ void test(
   },
 );
 
-/** A client that puts a fault into each outcome. */
+/** A client that injects a fault into each outcome. */
 class FaultyClient extends WireClient {
   fault: (method: string, outcome: unknown) => unknown = (_, outcome) => outcome;
 
@@ -141,13 +141,13 @@ const FAULTS: Readonly<Record<string, (method: string, outcome: unknown) => unkn
 };
 
 for (const [what, fault] of Object.entries(FAULTS)) {
-  void test(`The comparison finds ${what}`, { skip: SKIP }, async () => {
+  void test(`the comparison detects ${what}`, { skip: SKIP }, async () => {
     const difference = await compare(() => openPair(fault), makeSteps(1, 150), new Map());
     assert.ok(difference !== undefined);
   });
 }
 
-void test("The comparison finds an event that only one side sends", { skip: SKIP }, async () => {
+void test("the comparison detects an event that only one side sends", { skip: SKIP }, async () => {
   const put = (key: string): Step => ({
     kind: "call",
     service: "etcdserverpb.KV",
@@ -158,7 +158,7 @@ void test("The comparison finds an event that only one side sends", { skip: SKIP
   const steps: Step[] = [
     { kind: "watch", stream: 0, settled: true, creates: [{ key: bytes("a") }] },
     put("a"),
-    // This server's watch asks for one key more than the watch of the etcd.
+    // This server's watch covers one more key than etcd's.
     { kind: "watch", stream: 1, settled: true, creates: [{ key: bytes("a"), start_revision: new Back(0) }] },
     put("b"),
   ];
@@ -178,7 +178,7 @@ void test("The comparison finds an event that only one side sends", { skip: SKIP
   assert.match(JSON.stringify(difference?.theirs), /stream 1/);
 });
 
-/** Opens a pair of servers. The answers of this server have a fault. */
+/** Opens a pair of servers, with a fault injected into this server's responses. */
 function openPair(fault: (method: string, outcome: unknown) => unknown): Promise<Pair> {
   return open(undefined, (endings, address) => {
     const client = new FaultyClient(endings, address);

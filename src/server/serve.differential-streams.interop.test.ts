@@ -1,6 +1,6 @@
 /**
- * Plays scenes with streams with a real etcd and with this server. Many requests are sent at once,
- * in every order, and leases end while their holders wait for a lock or an election.
+ * Runs streaming scenarios against a real etcd and this server. Many requests are pipelined in
+ * every order, and leases expire while their holders wait for a lock or an election.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -23,10 +23,7 @@ const NO_WATCH = "ffffffffffffffff";
 
 type Create = MessageInit<"etcdserverpb.WatchCreateRequest">;
 
-/**
- * Writes 40 revisions and compacts some of them. The newest revision is 41, and the first that can
- * be read is 12.
- */
+/** Writes 40 revisions and compacts some. The latest revision is 41, and the oldest readable one is 12. */
 async function fill(client: WireClient, isTold: () => boolean): Promise<void> {
   for (let i = 0; i < 40; i++) {
     const key = bytes(`k${i % 9}`);
@@ -55,7 +52,7 @@ interface ToldEvent {
   readonly kv: { readonly key: string; readonly mod_revision: string };
 }
 
-/** Returns the events that a watch must be sent if it was made at revision `madeAt`. */
+/** Returns the events that a watch created at revision `madeAt` must receive. */
 function eventsFor(
   { key, range_end, start_revision, prev_kv, filters }: Create,
   madeAt: number,
@@ -75,7 +72,7 @@ function eventsFor(
 
 for (let seed = SEED; seed < SEED + SEEDS; seed++) {
   void test(
-    `Requests of a stream that are sent at once are answered in the order of etcd, sequence ${seed}`,
+    `pipelined requests on a stream get responses in the same order as in etcd, sequence ${seed}`,
     { skip: SKIP },
     async (context) => {
       await playBefore(context, async (client, whose) => {
@@ -84,8 +81,8 @@ for (let seed = SEED; seed < SEED + SEEDS; seed++) {
         await fill(client, () => log.told.length === 40);
         const call = client.stream("etcdserverpb.Watch", "Watch");
         /**
-         * The answers to requests, in their order. A watch that ended because its history is gone
-         * is left out, because a server notices that at any later time.
+         * The responses to requests, in order. Cancellations due to compaction are excluded,
+         * because a server may detect those at any later time.
          */
         const answers: { readonly watch_id: string; readonly created: boolean }[] = [];
         const cancelled = new Set<string>();
@@ -112,8 +109,8 @@ for (let seed = SEED; seed < SEED + SEEDS; seed++) {
         for (let i = 0; i < 9; i++) await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: bytes("after") });
         await client.call("etcdserverpb.KV", "Put", { key: bytes("last"), value: bytes("x") });
         await until(() => (told.get(LAST)?.length ?? 0) > 0 && log.told.length === 50);
-        // The events of this server are compared with all that happened. Etcd 3.4 loses some events
-        // of watches that begin in such quick succession.
+        // Compare this server's events with the full history instead, because etcd 3.4 loses some
+        // events for watches created in such quick succession.
         const made = answers.filter(({ created }) => created);
         for (const [i, request] of whose === "ours" ? creates.entries() : []) {
           const watch = made[i]!.watch_id;
@@ -134,7 +131,7 @@ for (let seed = SEED; seed < SEED + SEEDS; seed++) {
   );
 }
 
-/** Sends ids on one stream of renewals. Returns the answers, and then how the stream ended. */
+/** Sends IDs on one keep-alive stream. Returns the responses, followed by how the stream ended. */
 async function renew(client: WireClient, ids: readonly string[]): Promise<unknown[]> {
   const call = client.stream("etcdserverpb.Lease", "LeaseKeepAlive");
   const answers: unknown[] = [];
@@ -153,7 +150,7 @@ async function renew(client: WireClient, ids: readonly string[]): Promise<unknow
 }
 
 void test(
-  "One stream renews several leases, says which of them exist, and ends when its client ends it",
+  "one stream renews several leases, reports which exist, and ends when its client closes it",
   { skip: SKIP },
   async (context) => {
     await playBefore(context, async (client) => {
@@ -179,7 +176,7 @@ void test(
 );
 
 void test(
-  "A client whose lease ends while it waits for a lock is refused, and the next one gets the lock",
+  "a client whose lease ends while waiting for a lock is rejected, and the next one gets the lock",
   { skip: SKIP },
   async (context) => {
     await playBefore(context, async (client, whose) => {
@@ -188,8 +185,7 @@ void test(
       const lock = (n: number, name = "L"): Promise<unknown> =>
         client.outcome("v3lockpb.Lock", "Lock", { name: bytes(name), lease: id(n) });
       const first = await lock(1);
-      // The same holder asks again. The next lock has a name that begins with the name of the
-      // first.
+      // The same holder locks again. The next lock's name has the first one's as a prefix.
       const again = await lock(1);
       const other = await lock(2, "L/x");
       const second = lock(2);
@@ -197,7 +193,7 @@ void test(
       const third = lock(3);
       await keysUnder(client, "L", 4);
       await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID: id(2) });
-      // When the holder before it goes, the waiting lock is granted or refused.
+      // When the previous holder leaves, the waiter is either granted the lock or rejected.
       await client.call("v3lockpb.Lock", "Unlock", { key: bytes("L/1") });
       const ended = await second;
       const last = await third;
@@ -208,7 +204,7 @@ void test(
       ];
       await until(() => told.length >= 8);
       close();
-      // Etcd 3.4 grants the lock although its key is gone. Later versions refuse it.
+      // etcd 3.4 grants the lock even though its key is gone. Later versions reject the request.
       const refused = "2 mutex: session is expired";
       assert.ok(ended === refused || (whose === "theirs" && typeof ended === "object"), String(ended));
       return { first, again, other, last, unlocked, told };
@@ -217,7 +213,7 @@ void test(
 );
 
 void test(
-  "A second campaign of the leader proclaims, a second resignation does nothing, and observers see each new leader",
+  "a leader's second campaign proclaims, a second resignation is a no-op, and observers see each new leader",
   { skip: SKIP },
   async (context) => {
     await playBefore(context, async (client) => {
@@ -225,7 +221,7 @@ void test(
       for (const n of [1, 2]) await client.call("etcdserverpb.Lease", "LeaseGrant", { ID: id(n), TTL: 600 });
       const observed: string[] = [];
       const observation = new AbortController();
-      // The observer begins while there is no leader.
+      // The observer starts while there is no leader.
       const observer = (async () => {
         for await (const { kv } of client.serverStream("v3electionpb.Election", "Observe", { name })) {
           observed.push(`${text(kv!.key)} ${text(kv!.value)}`);
@@ -268,7 +264,7 @@ void test(
 );
 
 void test(
-  "A candidate whose lease ends while it waits is refused, and does not become the leader",
+  "a candidate whose lease ends while waiting is rejected and does not become leader",
   { skip: SKIP },
   async (context) => {
     await playBefore(context, async (client, whose) => {
@@ -281,8 +277,8 @@ void test(
       await keysUnder(client, "E", 2);
       await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID: id(2) });
       await client.call("etcdserverpb.Lease", "LeaseRevoke", { ID: id(1) });
-      // This server deliberately answers differently. Etcd says that the candidate was elected,
-      // although its lease has ended.
+      // This server deliberately differs: etcd reports the candidate as elected even though its
+      // lease has ended.
       const outcome = await second;
       assert.equal(typeof outcome === "string" ? outcome : "elected", whose === "ours" ? "2 election: not leader" : "elected");
       return {
@@ -293,7 +289,7 @@ void test(
 );
 
 void test(
-  "Unknown requests of a stream are ignored, and a stream without further requests still gets events",
+  "unknown requests on a stream are ignored, and a half-closed stream still receives events",
   { skip: SKIP },
   async (context) => {
     await playBefore(context, async (client) => {
@@ -309,7 +305,7 @@ void test(
       call.send({ create_request: { key: bytes("b"), range_end: bytes("a") } });
       call.send({ create_request: { key: bytes("b"), filters: [0, 1, 7] } });
       await until(() => answers.length === 3);
-      // The client sends no more requests, but must still get events.
+      // The client sends no more requests but must still receive events.
       call.end();
       await client.call("etcdserverpb.KV", "Put", { key: Uint8Array.of(0), value: bytes("v") });
       await until(() => answers.length >= 4);

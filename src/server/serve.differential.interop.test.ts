@@ -1,10 +1,10 @@
 /**
- * Sends the same random sequences of requests to a real etcd and to this server, each with new
- * data. Every response, revision, error and event must be the same. differential-rules.ts lists the
- * allowed differences and their reasons.
+ * Sends the same random request sequences to a real etcd and this server, each starting empty.
+ * Every response, revision, error and event must match. differential-rules.ts lists the allowed
+ * differences and their reasons.
  *
- * DIFFERENTIAL_SEED is the first seed. DIFFERENTIAL_SEEDS is the number of sequences.
- * DIFFERENTIAL_STEPS is the length of each sequence.
+ * DIFFERENTIAL_SEED is the first seed, DIFFERENTIAL_SEEDS the number of sequences, and
+ * DIFFERENTIAL_STEPS the length of each.
  */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
@@ -23,7 +23,7 @@ for (const version of ["3.4", "3.7"] as const) {
   const open = (): ReturnType<typeof openPair> => openPair(etcd);
   for (let seed = SEED; seed < SEED + SEEDS; seed++) {
     void test(
-      `All answers and events are the same as those of etcd ${version}, sequence ${seed}`,
+      `all responses and events match those of etcd ${version}, sequence ${seed}`,
       { skip: skipWithout(version) },
       async (context: TestContext) => {
         const steps = makeSteps(seed, STEPS);

@@ -1,6 +1,6 @@
 /**
- * Uses this server through the npm client `etcd3`, as its users do. The same tests run with a real
- * etcd if one is installed, so that they expect what etcd does.
+ * Exercises this server through the npm client `etcd3`. The same tests run against a real etcd, if
+ * installed, to validate their expectations.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -13,8 +13,8 @@ const SERVERS: readonly (readonly [name: string, start: (context: Ending) => Pro
   ["etcd", startEtcd, isInstalled("etcd") ? false : "there is no etcd on this machine"],
 ];
 
-// The client leaves the timers of its leases running. They would keep this process alive after
-// everything is closed.
+// The client leaves its lease timers running, which would keep this process alive after everything
+// is closed.
 const { setInterval: every, setTimeout: once } = globalThis;
 Object.assign(globalThis, {
   setInterval: (run: () => void, ms?: number) => every(run, ms).unref(),
@@ -23,7 +23,7 @@ Object.assign(globalThis, {
 
 for (const [name, start, skip] of SERVERS) {
   void test(
-    `The client etcd3 puts, gets, ranges, compares, watches, leases, locks and elects: ${name}`,
+    `the etcd3 client puts, gets, ranges, compares, watches, leases, locks and elects: ${name}`,
     { timeout: 60_000, skip },
     async (context) => {
       const address = await start(context);
@@ -90,7 +90,7 @@ for (const [name, start, skip] of SERVERS) {
     },
   );
 
-  void test(`The client etcd3 learns of errors by their names: ${name}`, { skip }, async (context) => {
+  void test(`the etcd3 client recognizes errors by name: ${name}`, { skip }, async (context) => {
     const address = await start(context);
     const etcd = new Etcd3({ hosts: `http://${address}` });
     context.after(() => etcd.close());
@@ -108,12 +108,12 @@ for (const [name, start, skip] of SERVERS) {
   });
 
   void test(
-    `The client etcd3 keeps leases, watches from a past revision, and repeats transactions that conflict: ${name}`,
+    `the etcd3 client keeps leases alive, watches from a past revision, and retries conflicting transactions: ${name}`,
     { timeout: 60_000, skip },
     async (context) => {
       const etcd = new Etcd3({ hosts: `http://${await start(context)}` });
       context.after(() => etcd.close());
-      // Four clients increment one counter at the same time.
+      // Four clients increment one counter concurrently.
       await etcd.put("counter").value(0);
       const increments = Array.from({ length: 4 }, () =>
         etcd.stm({ retries: 100 }).transact(async (tx) => {
@@ -123,7 +123,7 @@ for (const [name, start, skip] of SERVERS) {
       );
       await Promise.all(increments);
       assert.equal(await etcd.get("counter").number(), 4);
-      // A watch from revision 1 must see every change of a key with a lease.
+      // A watch from revision 1 must see every change to a leased key.
       const lease = etcd.lease(5, { autoKeepAlive: true });
       await lease.put("kept").value("1");
       const watcher = await etcd.watch().key("kept").withPreviousKV().startRevision("1").create();
@@ -131,12 +131,12 @@ for (const [name, start, skip] of SERVERS) {
       await new Promise<void>((resolve) => lease.once("keepaliveSucceeded", () => resolve()));
       await lease.put("kept").value("2");
       const lost = new Promise<void>((resolve) => lease.once("lost", () => resolve()));
-      // When another call revokes the lease, its holder must be told.
+      // When another call revokes the lease, its holder must be notified.
       await etcd.leaseClient.leaseRevoke({ ID: await lease.grant() });
       assert.equal(await gone, "2");
       await lost;
       await watcher.cancel();
-      // The client has one stream for all its watches.
+      // The client multiplexes all its watches on one stream.
       const watchers = await Promise.all(Array.from({ length: 20 }, (_, i) => etcd.watch().key(`many/${i}`).create()));
       const all = Promise.all(
         watchers.map((one) => new Promise<string>((resolve) => one.once("put", (kv) => resolve(kv.key.toString())))),
@@ -151,7 +151,7 @@ for (const [name, start, skip] of SERVERS) {
       assert.deepEqual(found, ["many/19", "many/18"]);
       assert.equal((await etcd.maintenance.status()).leader !== "0", true);
       assert.equal((await etcd.cluster.memberList({})).members.length, 1);
-      // A second process takes part in the election and takes over.
+      // A second process joins the election and takes over.
       const election = etcd.election("takeover", 5);
       const first = election.campaign("first");
       await new Promise((resolve, reject) => first.on("elected", () => resolve(undefined)).on("error", reject));

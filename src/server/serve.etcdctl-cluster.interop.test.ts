@@ -1,6 +1,6 @@
 /**
- * Tests what an operator does with etcdctl. Three members of this server run as processes. The
- * operator asks all of them, moves leadership, takes a snapshot, and starts a new server from it.
+ * Tests operator workflows with etcdctl against three server processes: querying all members,
+ * transferring leadership, taking a snapshot, and starting a new server from it.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -16,7 +16,7 @@ import { isInstalled } from "./test/wire.ts";
 const SKIP = isInstalled("etcdctl") ? false : "there is no etcdctl on this machine";
 const MAIN = fileURLToPath(new URL("../cli/main.js", import.meta.url));
 
-void test("An operator's commands work with three members of this server", { skip: SKIP, timeout: 90_000 }, async (context) => {
+void test("operator commands work against three members of this server", { skip: SKIP, timeout: 90_000 }, async (context) => {
   const directory = await mkdtemp(path.join(tmpdir(), "etcdctl-"));
   context.after(() => rm(directory, { recursive: true, force: true }));
   const servers = await Servers.start(context, "ours", 3, { flags: () => ["--election-timeout", "1500"] });
@@ -37,7 +37,7 @@ void test("An operator's commands work with three members of this server", { ski
     ["started", "n3"],
   ]);
   assert.deepEqual(members.map(([, , , , url]) => url!.replace("http://", "")).toSorted(), servers.addresses.toSorted());
-  // One member is asked, and it must know all others.
+  // Query one member, which must know all the others.
   const asked = servers.addresses.slice(1, 2);
   assert.equal(asLines(await runAt(asked, "endpoint", "health", "--cluster")).length, 3);
   const leaders = async (): Promise<readonly string[]> => {
@@ -49,7 +49,8 @@ void test("An operator's commands work with three members of this server", { ski
     assert.match(await run("move-leader", id!), new RegExp(`to ${id}\\n|does not need`));
     assert.deepEqual(await leaders(), [id]);
   }
-  // The members may have applied different revisions. A linearizable read of each makes them equal.
+  // The members may have applied different revisions. A linearizable read on each brings them
+  // level.
   for (const address of servers.addresses) await runAt([address], "get", "k1");
   const hashes = asLines(await runAt(asked, "endpoint", "hashkv", "--cluster")).map((line) => line.split(", ")[1]);
   assert.equal(hashes.length, 3);
@@ -76,7 +77,7 @@ void test("An operator's commands work with three members of this server", { ski
   assert.equal([...unhealthy.out.matchAll(/is healthy/g)].length, 2);
   assert.equal([...unhealthy.out.matchAll(/is unhealthy/g)].length, 1);
 
-  // A server that starts from the snapshot must have the data at the same revisions.
+  // A server started from the snapshot must have the data at the same revisions.
   const restored = await Servers.start(context, "ours", 1, {
     prepare: (dataDir, cluster) =>
       program(

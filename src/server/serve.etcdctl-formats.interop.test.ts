@@ -1,6 +1,6 @@
 /**
- * Compares what etcdctl prints with this server and with a real etcd, in each of its formats. It
- * also tests commands that hold something: locks, elections, and leases that are kept alive.
+ * Compares etcdctl's output against this server and a real etcd in every output format. Also tests
+ * long-running commands: locks, elections and lease keep-alives.
  */
 import assert from "node:assert/strict";
 import { spawn, type ChildProcess } from "node:child_process";
@@ -44,11 +44,11 @@ const STEPS: readonly { readonly args: readonly string[]; readonly input?: strin
   { args: ["version"] },
 ];
 
-// The tests run at the same time, because starting etcdctl takes most of their time.
-void describe("What etcdctl prints", { concurrency: true }, () => {
+// Run concurrently, because most of the time goes into starting etcdctl.
+void describe("etcdctl output", { concurrency: true }, () => {
   for (const format of ["simple", "json", "fields", "table"]) {
     void test(
-      `With -w ${format}, etcdctl prints the same for this server and for etcd`,
+      `with -w ${format}, etcdctl prints the same for this server and for etcd`,
       { skip: SKIP, timeout: 90_000 },
       async (context: TestContext) => {
         const [theirs, { address: ours }] = await Promise.all([
@@ -79,7 +79,7 @@ const MESSAGES: readonly (readonly [name: MessageName, ...args: string[]])[] = [
 ];
 
 void test(
-  "With -w protobuf, etcdctl prints the same for this server and for etcd",
+  "with -w protobuf, etcdctl prints the same for this server and for etcd",
   { skip: SKIP, timeout: 90_000 },
   async (context) => {
     const [theirs, { address: ours }] = await Promise.all([startEtcd(context), startServed(context)]);
@@ -95,7 +95,7 @@ void test(
   },
 );
 
-/** A command that runs until it is told to stop. */
+/** A command that runs until stopped. */
 class Running {
   readonly ended: Promise<unknown>;
   out = "";
@@ -167,7 +167,7 @@ void describe("etcdctl's locks, elections and leases", { concurrency: true }, ()
         const watched = new Running(context, address, "watch", "--prefix", "L/", "--rev", "1");
         await watched.said(/PUT[^]*PUT/);
         assert.equal(second.out, "");
-        // The first holder releases the lock when it ends.
+        // The first holder releases the lock when it exits.
         await first.stop("SIGTERM");
         await second.ended;
         assert.match(second.out, /^held \d+ L\/[0-9a-f]+\n/);

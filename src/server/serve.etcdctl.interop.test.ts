@@ -1,7 +1,4 @@
-/**
- * Runs etcdctl with this server, and also with etcd if it is installed. The output must be the
- * same.
- */
+/** Runs etcdctl against this server and, if installed, etcd. The output must match. */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { test, type TestContext } from "node:test";
@@ -54,8 +51,7 @@ const STEPS: readonly { readonly args: readonly string[]; readonly input?: strin
   { args: ["txn"], input: "\nput foo x --lease=123\n\n\n" },
   { args: ["watch", "--interactive"], input: "watch foo --rev=2\n", stopWhen: "PUT\nfoo\nz\n" },
   {
-    // The watch has only one event. Etcd would send several together, and this server one after
-    // another.
+    // Use a single event, because etcd would batch several while this server sends them separately.
     args: [
       "watch",
       "from stdin",
@@ -76,8 +72,8 @@ const STEPS: readonly { readonly args: readonly string[]; readonly input?: strin
   { args: ["del", "foo1", "--prev-kv"] },
   { args: ["del", "--prefix", "foo"] },
   { args: ["del", "nothing"] },
-  // The events are not printed as JSON, because it would show that this server sends each revision
-  // alone, and etcd many together.
+  // Avoid JSON output, which would reveal that this server sends each revision separately while
+  // etcd batches them.
   { args: ["watch", "foo", "--rev", "2", "--prev-kv"], stopWhen: "DELETE\nfoo\nfromtxn\nfoo\n\n" },
   { args: ["compaction", "4"] },
   { args: ["compaction", "4"] },
@@ -122,10 +118,7 @@ const STEPS: readonly { readonly args: readonly string[]; readonly input?: strin
   { args: ["role", "revoke-permission", "something", "a", "b"] },
 ];
 
-/**
- * Removes the leases at the end of the keys of locks and elections. etcdctl was given them at
- * random.
- */
+/** Masks the randomly assigned lease IDs at the end of lock and election keys. */
 function withoutLeases(outcome: Outcome): Outcome {
   return {
     ...outcome,
@@ -150,7 +143,7 @@ void test(
   },
 );
 
-void test("etcdctl's commands for members, leases and status work", { skip: SKIP }, async (context: TestContext) => {
+void test("etcdctl's member, lease and status commands work", { skip: SKIP }, async (context: TestContext) => {
   const { address, engine } = await startServed(context);
   const run = (...args: string[]): Promise<Outcome> => etcdctl(address, args);
   const id = engine.memberId.replace(/^0+/, "");
@@ -173,7 +166,7 @@ void test("etcdctl's commands for members, leases and status work", { skip: SKIP
 });
 
 void test(
-  "etcdctl copies the data of this server into an etcd, and all later changes",
+  "etcdctl mirrors this server's data and all later changes into an etcd",
   { skip: SKIP || !HAS_ETCD, timeout: 90_000 },
   async (context: TestContext) => {
     const theirs = await startEtcd(context);
@@ -203,11 +196,11 @@ void test(
   },
 );
 
-/** The etcdctl of etcd 3.7 (test/peers/etcd). */
+/** The etcdctl from etcd 3.7 (test/peers/etcd). */
 const NEWEST = process.env["NEWEST_ETCDCTL"];
 
 void test(
-  "The newest etcdctl prints the status of a new server and its members, in every format",
+  "the latest etcdctl prints a new server's status and members in every format",
   { skip: NEWEST === undefined && "NEWEST_ETCDCTL names no program" },
   async (context: TestContext) => {
     const { address, engine } = await startServed(context);

@@ -1,4 +1,4 @@
-/** Tests what clients hear of a member whose cluster is not founded yet. */
+/** Tests what clients see from a member whose cluster is not bootstrapped yet. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ServiceName } from "../api/schema/services.ts";
@@ -18,7 +18,7 @@ const CALLS: readonly (readonly [ServiceName, string, object])[] = [
   ["etcdserverpb.Lease", "LeaseLeases", {}],
 ];
 
-test("each answer of a member has the id of its cluster, which is not known before the founding", async (context) => {
+test("every response carries the cluster ID, which is unknown before bootstrap", async (context) => {
   const bootstrap = await freeAddresses(["n1", "n2"]);
   const open = async (name: string): Promise<{ readonly engine: Engine; readonly client: WireClient }> => {
     const engine = await Engine.open({
@@ -44,7 +44,8 @@ test("each answer of a member has the id of its cluster, which is not known befo
       ),
     );
   const [noId, noLeader, noTime] = ["0000000000000000", 14, 4];
-  // The status says for whom the member waits. A hash and the state of auth wait until the rights are known.
+  // The status reports which members it is waiting for. The hash and auth status calls wait until
+  // permissions are known.
   assert.deepEqual(await idsOf(first.client, 1_500), [noId, noLeader, noTime, noLeader, noTime, noTime, noTime, noTime]);
   const second = await open("n2");
   await Promise.all([first, second].map(({ engine }) => engine.waitReady()));

@@ -1,7 +1,7 @@
 /**
- * Uses this server through Go's clientv3, with its locks, elections and transactional memory. The
- * same tests run with a real etcd if one is installed, so that they expect what etcd does.
- * ETCD_GO_CLIENT names the program that is built from peers/go.
+ * Exercises this server through Go's clientv3, including its locks, elections and software
+ * transactional memory. The same tests run against a real etcd, if installed, to validate their
+ * expectations. ETCD_GO_CLIENT points to the binary built from peers/go.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -20,13 +20,13 @@ async function run(address: string): Promise<readonly [code: unknown, out: strin
   return [code, out];
 }
 
-void test("Programs in Go work as with etcd", { skip: NO_PROGRAM, timeout: 90_000 }, async (context) => {
+void test("Go programs work as with etcd", { skip: NO_PROGRAM, timeout: 90_000 }, async (context) => {
   const { address } = await startServed(context);
   assert.deepEqual(await run(address), [0, "ok\n"]);
 });
 
 void test(
-  "Programs in Go expect what etcd does",
+  "the Go programs' expectations hold for etcd",
   { skip: NO_PROGRAM || (!isInstalled("etcd") && "there is no etcd on this machine"), timeout: 90_000 },
   async (context) => {
     assert.deepEqual(await run(await startEtcd(context)), [0, "ok\n"]);

@@ -1,7 +1,7 @@
 /**
- * Tests programs that have only the .proto files of this package and @grpc/grpc-js. The server must
- * read what the codecs of grpc-js write, and the other way round, field by field. This includes
- * numbers of 64 bits and missing messages.
+ * Tests clients built from only this package's .proto files and @grpc/grpc-js. The server and
+ * grpc-js must read each other's encoding field by field, including 64-bit integers and missing
+ * messages.
  */
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
@@ -17,10 +17,7 @@ type Unary = (request: object, metadata: Metadata, callback: (error: ServiceErro
 type Stream = ClientDuplexStream<object, Reply>;
 type Client = Readonly<Record<string, Unary & ((request?: object) => Stream)>> & { close(): void };
 
-/**
- * Loads all files as most programs do: integers of 64 bits as text, with default values, and with
- * the names of oneofs.
- */
+/** Loads all files with the usual options: 64-bit integers as strings, default values, and oneof names. */
 function load(): Reply {
   const require = createRequire(createRequire(import.meta.url).resolve("@grpc/grpc-js"));
   const loader = require("@grpc/proto-loader") as { loadSync(files: readonly string[], options: object): object };
@@ -116,7 +113,7 @@ void test("grpc-js with our .proto files puts, ranges, deletes and compares", as
   assert.equal(parts.at(-1)!["range_response"].count, "1");
 });
 
-void test("grpc-js with our .proto files keeps leases with ids of 64 bits, watches, locks and elects", async (context) => {
+void test("grpc-js with our .proto files keeps leases with 64-bit IDs, watches, locks and elects", async (context) => {
   const service = await connect(context);
   const [kv, lease] = [service("etcdserverpb.KV"), service("etcdserverpb.Lease")];
   for (const ID of ["9223372036854775807", "-5", "9007199254740993"]) {

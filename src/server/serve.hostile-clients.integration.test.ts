@@ -1,6 +1,6 @@
 /**
- * Hostile clients must end neither the server nor its application. SERVER_FUZZ_ROUNDS is the number
- * of rounds. SERVER_FUZZ_SEED is the first seed.
+ * Tests that hostile clients can crash neither the server nor its application. SERVER_FUZZ_ROUNDS
+ * is the number of rounds, and SERVER_FUZZ_SEED the first seed.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -11,10 +11,7 @@ import { buildEdited } from "../testing/test/canary-bundle.ts";
 const rounds = Number(process.env["SERVER_FUZZ_ROUNDS"] ?? 15);
 const firstSeed = Number(process.env["SERVER_FUZZ_SEED"] ?? 1);
 
-/**
- * Runs the application that is attacked. If it ends with an error, its output ends with the seed
- * and the error.
- */
+/** Runs the application under attack. If it fails, its output ends with the seed and the error. */
 async function runAttacked(program: string): Promise<{ readonly code: number | null; readonly said: string }> {
   const child = spawn(process.execPath, [program, String(firstSeed), String(rounds)], { stdio: ["ignore", "pipe", "pipe"] });
   let said = "";
@@ -23,7 +20,7 @@ async function runAttacked(program: string): Promise<{ readonly code: number | n
   return { code, said };
 }
 
-test("no client ends the application that serves it, or leaves a watch behind", { timeout: 300_000 }, async () => {
+test("no client crashes the serving application or leaks a watch", { timeout: 300_000 }, async () => {
   const { code, said } = await runAttacked(fileURLToPath(new URL("test/attacked-application.js", import.meta.url)));
   assert.equal(code, 0, said);
 });
@@ -44,7 +41,7 @@ for (const { name, file, find, replace, error } of [
     error: /watches are left/,
   },
 ]) {
-  test(`hostile clients find the planted bug: ${name}`, { timeout: 300_000 }, async () => {
+  test(`hostile clients detect the mutant: ${name}`, { timeout: 300_000 }, async () => {
     const { file: program, close } = await buildEdited([{ file, find, replace }], "server/test/attacked-application.ts");
     try {
       const { code, said } = await runAttacked(program);

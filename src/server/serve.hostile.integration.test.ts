@@ -1,5 +1,5 @@
 /**
- * Sends random requests to every method, and random bytes. Each call must end with its own status,
+ * Sends random requests and random bytes to every method. Each call must end with its own status,
  * and the server must keep running.
  */
 import assert from "node:assert/strict";
@@ -27,13 +27,13 @@ function raw(path: string, kind: "unary" | "serverStream" | "bidi"): Method<Uint
 
 const RUNS = 25;
 
-void test("No random request of any method makes a handler fail or the server end", { timeout: 120_000 }, async (context) => {
+void test("no random request to any method crashes a handler or the server", { timeout: 120_000 }, async (context) => {
   const { engine, client } = await startServed(context);
   await engine.put("k", "v");
   const failures: string[] = [];
   const note = (path: string, error: unknown): void => {
     if (!RpcError.is(error)) throw error;
-    // The rpc layer answers with these texts when a handler throws an unexpected error.
+    // The RPC layer responds with these messages when a handler throws an unexpected error.
     if (error.message.includes("the handler failed") || error.message.includes("cannot be encoded"))
       failures.push(`${path}: ${error.message}`);
   };
@@ -67,7 +67,7 @@ void test("No random request of any method makes a handler fail or the server en
   assert.equal((await engine.get("k"))?.text(), "after");
 });
 
-void test("No path, method or body of plain HTTP makes the server end", { timeout: 60_000 }, async (context) => {
+void test("no HTTP path, method or body crashes the server", { timeout: 60_000 }, async (context) => {
   const { engine, address } = await startServed(context);
   const paths = [
     "/kv/",

@@ -1,4 +1,4 @@
-/** Tests serve(): its options, TLS, and how it closes. */
+/** Tests serve(): options, TLS and shutdown. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -18,7 +18,7 @@ import { serve, type ServeOptions } from "./serve.ts";
 import { bytes, startServed, WireClient } from "./test/wire.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
 
-void test("Invalid options are refused before the server listens", async (context) => {
+void test("invalid options are rejected before the server listens", async (context) => {
   const { engine, address } = await startServed(context);
   const refused: readonly (readonly [ServeOptions | { readonly lisen: string }, string])[] = [
     [{ listen: "0.0.0.0:0" }, "listen"],
@@ -48,7 +48,7 @@ void test("Invalid options are refused before the server listens", async (contex
   await assert.rejects(serve({} as Engine), (error: unknown) => EngineError.is(error, "UNSUPPORTED"));
 });
 
-void test("With TLS, gRPC and HTTP/1.1 share the port, and clients without a certificate are refused if they need one", async (context) => {
+void test("with TLS, gRPC and HTTP/1.1 share the port, and clients that lack a required certificate are rejected", async (context) => {
   const engine = await Engine.open({ dataDir: "memory:", name: "n1" });
   context.after(() => engine.close());
   for (const requireClientCert of [false, true]) {
@@ -67,7 +67,7 @@ void test("With TLS, gRPC and HTTP/1.1 share the port, and clients without a cer
     const secure = Object.assign(Object.create(WireClient.prototype) as WireClient, { rpc });
     assert.equal((await secure.call("grpc.health.v1.Health", "Check", {})).status, 1);
     const [member] = (await secure.call("etcdserverpb.Cluster", "MemberList", {})).members;
-    // The list may also have the address of the other server, which is still open.
+    // The list may also include the address of the other server, which is still open.
     assert.ok(member!.clientURLs.includes(`https://${address}`), member!.clientURLs.join(" "));
     assert.equal(await status(port, identity), 200);
     const closed = connectTls({ port, ca: CERTIFICATE, ...identity });
@@ -79,14 +79,14 @@ void test("With TLS, gRPC and HTTP/1.1 share the port, and clients without a cer
 });
 
 void test(
-  "A server that closes ends handshakes at once, and still answers the calls of its clients",
+  "a closing server aborts handshakes immediately but still responds to in-flight calls",
   { timeout: 20_000 },
   async (context) => {
     const engine = await Engine.open({ dataDir: "memory:" });
     context.after(() => engine.close());
     const server = await serve(engine, { listen: "127.0.0.1:0", tls: { cert: CERTIFICATE, key: KEY } });
     const port = Number(server.addresses[0]!.split(":")[1]);
-    // The second client has begun its handshake, and goes no further.
+    // The second client starts its handshake and then stalls.
     const silent = [connect(port), connect(port)];
     for (const socket of silent) socket.on("error", () => {});
     await Promise.all(silent.map((socket) => once(socket, "connect")));
@@ -107,7 +107,7 @@ void test(
   },
 );
 
-void test("A call that fails because of a fault in the server is logged, but not each time", async (context) => {
+void test("a call that fails with an internal server error is logged, but not every time", async (context) => {
   const lines: LogRecord[] = [];
   const engine = await Engine.open({ dataDir: "memory:", log: (line) => void (line.level === "error" && lines.push(line)) });
   context.after(() => engine.close());
@@ -133,7 +133,7 @@ void test("A call that fails because of a fault in the server is logged, but not
   for (const { fields } of lines) assert.match(String(fields!["error"]), /^TypeError: a fault\n +at /);
 });
 
-void test("A server can have clear text and TLS at the same time, and with TLS the Host header may be any name", async (context) => {
+void test("a server can serve both plaintext and TLS, and with TLS accepts any Host header", async (context) => {
   const engine = await Engine.open({ dataDir: "memory:", name: "n1" });
   context.after(() => engine.close());
   const tls = {
@@ -168,7 +168,7 @@ const NO_PERMISSION = process.allowedNodeEnvironmentFlags.has("--allow-net")
   ? false
   : "this Node.js has no permission for the network";
 
-void test("If Node.js forbids the network, serve() rejects and the process keeps running", { skip: NO_PERMISSION }, () => {
+void test("if Node.js denies network access, serve() rejects and the process keeps running", { skip: NO_PERMISSION }, () => {
   const application = `
     import { Engine } from ${JSON.stringify(new URL("../index.js", import.meta.url).href)};
     import { serve } from ${JSON.stringify(new URL("serve.js", import.meta.url).href)};
@@ -201,7 +201,7 @@ void test("The error about a forbidden network names --allow-net, which lets ser
 const NO_OPENSSL = spawnSync("openssl", ["version"]).error === undefined ? false : "there is no openssl on this machine";
 
 void test(
-  "New connections get renewed certificates; invalid ones are refused, and the old ones stay",
+  "new connections get renewed certificates, and invalid ones are rejected in favor of the old",
   { skip: NO_OPENSSL },
   async (context) => {
     const directory = await mkdtemp(path.join(tmpdir(), "certificates-"));
@@ -228,7 +228,7 @@ void test(
   },
 );
 
-/** Makes a self-signed certificate for 127.0.0.1 with openssl. */
+/** Creates a self-signed certificate for 127.0.0.1 with openssl. */
 function otherCertificate(directory: string): readonly [cert: string, key: string] {
   const [cert, key] = [path.join(directory, "other-cert.pem"), path.join(directory, "other-key.pem")];
   const made = spawnSync("openssl", [
@@ -264,7 +264,7 @@ function status(port: number, identity: object): Promise<number | undefined> {
   });
 }
 
-void test("Connections beyond connectionsMax are closed", async (context) => {
+void test("connections beyond connectionsMax are closed", async (context) => {
   const { address, client } = await startServed(context, { connectionsMax: 2 });
   await client.call("etcdserverpb.KV", "Range", { key: bytes("k") });
   const port = Number(address.split(":")[1]);
@@ -276,7 +276,7 @@ void test("Connections beyond connectionsMax are closed", async (context) => {
   await client.call("etcdserverpb.KV", "Range", { key: bytes("k") });
 });
 
-void test("A server listens at several addresses, and its end ends all waiting calls but not the engine", async (context) => {
+void test("a server listens on several addresses, and closing it ends all pending calls but not the engine", async (context) => {
   const { engine, server, client } = await startServed(context, { listen: ["127.0.0.1:0", "127.0.0.1:0"] });
   assert.equal(new Set(server.addresses).size, 2);
   const other = new WireClient(context, server.addresses[1]!);
@@ -290,7 +290,7 @@ void test("A server listens at several addresses, and its end ends all waiting c
   await client.call("v3lockpb.Lock", "Lock", { name: bytes("L") });
   const waiting = assert.rejects(client.call("v3lockpb.Lock", "Lock", { name: bytes("L") }), { code: 14 });
   await other.call("etcdserverpb.KV", "Range", { key: bytes("a") });
-  // The server may wait for a minute, but must not need that time.
+  // The server may wait up to a minute, but must not need to.
   await server.close({ timeoutMs: 60_000 });
   await ended;
   await waiting;
@@ -298,7 +298,7 @@ void test("A server listens at several addresses, and its end ends all waiting c
   assert.equal((await engine.get("a"))?.text(), "1");
 });
 
-void test("After the engine has closed, clients are told that the server has stopped", async (context) => {
+void test("after the engine closes, clients are told that the server has stopped", async (context) => {
   const { engine, client } = await startServed(context);
   const watch = client.stream("etcdserverpb.Watch", "Watch");
   watch.send({ create_request: { key: bytes("a") } });

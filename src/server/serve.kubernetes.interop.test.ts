@@ -1,7 +1,7 @@
 /**
- * Runs Kubernetes' own tests of its storage layer with this server. Each test starts its own
- * server. KUBERNETES_STORAGE_TESTS names the program with the tests, which scripts/install-peers.sh
- * builds. The code in peers/kubernetes makes it start this server instead of an etcd.
+ * Runs Kubernetes' own storage layer tests against this server, one server per test.
+ * KUBERNETES_STORAGE_TESTS points to the test binary that scripts/install-peers.sh builds. The code
+ * in peers/kubernetes makes it start this server instead of etcd.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -13,18 +13,18 @@ const PROGRAM = process.env["KUBERNETES_STORAGE_TESTS"];
 const SERVER = [process.execPath, fileURLToPath(new URL("../cli/main.js", import.meta.url)), "serve"];
 
 const LEFT_OUT: readonly string[] = [
-  // The test expects the first write of a new server within 100 ms. Node.js has not compiled the code
-  // for it by then, so it may take longer on a busy machine. TestCompactConflict and
-  // TestCompactRevision check the same of compactions.
+  // This test expects a new server's first write within 100 ms, which a busy machine can miss
+  // because Node.js has not compiled that code yet. TestCompactConflict and TestCompactRevision
+  // cover the same compaction behavior.
   "^TestCompact$",
-  // The test expects that a watch ends with an error if it begins at the revision of a compaction.
-  // Etcd has lost the previous values there, and Kubernetes does not accept an event without one.
-  // This server still has them, so the watch goes on.
+  // This test expects a watch that starts at the compact revision to fail, because etcd has lost
+  // the previous values there and Kubernetes rejects events without them. This server still has
+  // them, so the watch continues.
   "^TestWatch$/^WatchFromZero$",
 ];
 
 void test(
-  "Kubernetes' own tests of its storage pass",
+  "Kubernetes' own storage tests pass",
   { skip: PROGRAM === undefined && "KUBERNETES_STORAGE_TESTS names no program", timeout: 540_000 },
   async () => {
     const child = spawn(PROGRAM!, ["-test.timeout=8m", `-test.skip=${LEFT_OUT.join("|")}`], {

@@ -1,16 +1,16 @@
 /**
- * Uses this server from programs in Python, Java and Rust, with the client packages of these
- * languages. Programs for etcd also run with a real etcd if one is installed, so that they expect
- * what etcd does.
+ * Exercises this server from Python, Java and Rust through each language's client packages.
+ * Programs written for etcd also run against a real etcd, if installed, to validate their
+ * expectations.
  *
- * Environment variables say where the packages are:
+ * Environment variables locate the packages:
  *
- * - ETCD_PYTHON is an interpreter that has `etcd3`.
- * - ETCD_PYTHON_GATEWAY is a folder with `etcd3-py`.
- * - ETCD_PYTHON_PATRONI is a folder with Patroni.
- * - ETCD_JAVA_CLASS_PATH has jetcd and the compiled program.
- * - D_ENGINE_RUST_CLIENT is the program that is built from peers/rust. It uses d-engine's own
- *   protocol, which etcd does not have.
+ * - ETCD_PYTHON is an interpreter with `etcd3`.
+ * - ETCD_PYTHON_GATEWAY is a directory with `etcd3-py`.
+ * - ETCD_PYTHON_PATRONI is a directory with Patroni.
+ * - ETCD_JAVA_CLASS_PATH contains jetcd and the compiled program.
+ * - D_ENGINE_RUST_CLIENT is the binary built from peers/rust. It uses d-engine's own protocol,
+ *   which etcd does not have.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -32,7 +32,7 @@ const NO_ETCD = !isInstalled("etcd") && "there is no etcd on this machine";
 
 interface Program {
   readonly name: string;
-  /** The reason why the program cannot run here, or false. */
+  /** The reason that the program cannot run here, or false. */
   readonly skip: string | false;
   readonly command: readonly [program: string, ...args: string[]];
   readonly environment?: Readonly<Record<string, string>>;
@@ -77,27 +77,27 @@ async function run(
   return [code, out];
 }
 
-// The programs run at the same time, because they mostly wait for leases to end.
-void describe("Clients of other languages", { concurrency: true }, () => {
+// Run concurrently, because the programs mostly wait for leases to expire.
+void describe("clients in other languages", { concurrency: true }, () => {
   for (const program of PROGRAMS) {
     const { name, skip } = program;
-    void test(`Programs work as with etcd: ${name}`, { skip, timeout: 120_000 }, async (context) => {
+    void test(`programs work as with etcd: ${name}`, { skip, timeout: 120_000 }, async (context) => {
       const { address } = await startServed(context);
       assert.deepEqual(await run(program, address), [0, "ok\n"]);
     });
-    void test(`Programs expect what etcd does: ${name}`, { skip: skip || NO_ETCD, timeout: 120_000 }, async (context) => {
-      const environment = { ...program.environment, IS_REAL_ETCD: "1" };
-      assert.deepEqual(await run({ ...program, environment }, await startEtcd(context)), [0, "ok\n"]);
-    });
+    void test(
+      `the programs' expectations hold for etcd: ${name}`,
+      { skip: skip || NO_ETCD, timeout: 120_000 },
+      async (context) => {
+        const environment = { ...program.environment, IS_REAL_ETCD: "1" };
+        assert.deepEqual(await run({ ...program, environment }, await startEtcd(context)), [0, "ok\n"]);
+      },
+    );
   }
 
   const skip = RUST_CLIENT === undefined && "D_ENGINE_RUST_CLIENT names no program";
-  void test(
-    "Programs in Rust that use d-engine's own client find what it promises",
-    { skip, timeout: 60_000 },
-    async (context) => {
-      const { address } = await startServed(context);
-      assert.deepEqual(await run({ command: [RUST_CLIENT!] }, address), [0, "ok\n"]);
-    },
-  );
+  void test("Rust programs that use d-engine's own client get its guarantees", { skip, timeout: 60_000 }, async (context) => {
+    const { address } = await startServed(context);
+    assert.deepEqual(await run({ command: [RUST_CLIENT!] }, address), [0, "ok\n"]);
+  });
 });

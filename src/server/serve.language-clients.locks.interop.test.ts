@@ -1,7 +1,8 @@
 /**
- * Programs in Go, Java and Python compete with the embedded engine for one lock and one election.
- * Each holder reads a key, waits, and writes it back with its own letter added. So two holders at a
- * time would lose a letter. serve.language-clients.interop.test.ts explains the environment variables.
+ * Go, Java and Python programs compete with the embedded engine for one lock and one election. Each
+ * holder reads a key, waits, and writes it back with its own letter appended, so two simultaneous
+ * holders would lose a letter. serve.language-clients.interop.test.ts documents the environment
+ * variables.
  */
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -13,7 +14,7 @@ import { startServed } from "./test/wire.ts";
 
 const { ETCD_GO_CLIENT: go, ETCD_PYTHON: python, ETCD_JAVA_CLASS_PATH: classPath } = process.env;
 const PYTHON_CLIENT = fileURLToPath(new URL("../../src/server/test/peers/python/client.py", import.meta.url));
-/** The programs have the same number. */
+/** Must match the number in the programs. */
 const TURNS = 10;
 const RIVALS = [
   ...(go === undefined ? [] : [{ letter: "g", program: go, args: [] }]),
@@ -22,10 +23,10 @@ const RIVALS = [
 ];
 const options = { skip: RIVALS.length === 0 && "no client in Go, Java or Python is named", timeout: 120_000 };
 
-void test("Go, Java, Python and the engine exclude each other at a lock and an election", options, async (context) => {
+void test("Go, Java, Python and the engine are mutually exclusive on a lock and an election", options, async (context) => {
   const { engine, address } = await startServed(context);
   const compete = async (name: string, acquire: () => Promise<AsyncDisposable>, first: AsyncDisposable): Promise<void> => {
-    // The contest begins when all are in the queue.
+    // Start once all contenders are queued.
     while ((await engine.count({ prefix: `${name}/` })) <= RIVALS.length) await sleep(10);
     assert.equal((await engine.get(`${name}-turns`))!.text(), "");
     await first[Symbol.asyncDispose]();

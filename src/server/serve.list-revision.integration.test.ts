@@ -1,4 +1,4 @@
-/** Clients list and then watch from the next revision, so the header must have the revision of the contents. */
+/** Clients list and then watch from the next revision, so the header revision must match the contents. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ProtoMessage } from "../api/schema/messages.ts";
@@ -10,10 +10,10 @@ const KV = "etcdserverpb.KV";
 const ALL = { key: bytes("a"), range_end: bytes("b") };
 
 for (const megabytes of [0, 1, 20]) {
-  void test(`Every kind of list of ${megabytes} MB has the revision of its contents during writes`, async (context) => {
+  void test(`every kind of ${megabytes} MB list reports the revision of its contents during writes`, async (context) => {
     const { client, engine } = await startServed(context, {}, { timeoutMs: 60_000 });
     for (let i = 0; i < megabytes; i++) await engine.put(`a/large/${i}`, new Uint8Array(1_000_000));
-    // Every later revision writes this key, so its modRevision is the revision of the list.
+    // Every later revision writes this key, so its modRevision is the list's revision.
     const { revision: past } = await engine.put("a/0", "");
     let isOver = false;
     const writer = (async () => {

@@ -1,7 +1,4 @@
-/**
- * Tests answers that are larger than the memory that a server has for one answer. They must still
- * be complete.
- */
+/** Tests that responses larger than the server's per-response memory limit are still complete. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import type { Engine } from "../index.ts";
@@ -15,7 +12,7 @@ const KEYS = 66;
 
 type RangeResponse = ProtoMessage<"etcdserverpb.RangeResponse">;
 
-/** Puts keys from a000 on. Each value begins with a number, and these numbers decrease. */
+/** Puts keys starting at a000, with values that begin with decreasing numbers. */
 async function fill(engine: Engine, keys: number): Promise<void> {
   for (let i = 0; i < keys; i++) {
     const value = Buffer.alloc(VALUE_BYTES, "v");
@@ -25,7 +22,7 @@ async function fill(engine: Engine, keys: number): Promise<void> {
   }
 }
 
-/** Returns a method of KV for a client that accepts messages of any size. */
+/** Returns a KV method for a client that accepts messages of any size. */
 function callOf<Q extends MessageName, R extends MessageName>(
   context: TestContext,
   address: string,
@@ -54,7 +51,7 @@ const rangeOf = (
 
 const keysOf = ({ kvs }: RangeResponse): string[] => kvs.map(({ key }) => text(key));
 
-void test("Range answers with more than 64 MiB, in every order, at one revision", async (context) => {
+void test("Range returns more than 64 MiB at one revision, in every sort order", async (context) => {
   const { engine, address } = await startServed(context);
   await fill(engine, KEYS);
   const range = rangeOf(context, address);
@@ -78,14 +75,13 @@ void test("Range answers with more than 64 MiB, in every order, at one revision"
   const byValue = await range({ ...all, sort_order: 1, sort_target: 4 });
   assert.deepEqual(keysOf(byValue), keys.toReversed());
 
-  // With a limit, the first keys are chosen in the order of keys. These and one more are then
-  // sorted.
+  // With a limit, the first keys are selected in key order. These and one more are then sorted.
   const late = await range({ ...all, sort_target: 4, limit: 50 });
   assert.deepEqual(keysOf(late), keys.slice(1, 51).toReversed());
   assert.deepEqual([late.count, late.more], [KEYS, true]);
 });
 
-void test("Deletions and puts answer with all previous values, however large they are together", async (context) => {
+void test("deletes and puts return all previous values, whatever their total size", async (context) => {
   const { engine, address } = await startServed(context);
   await fill(engine, KEYS);
   const put = callOf(context, address, "Put", "etcdserverpb.PutRequest", "etcdserverpb.PutResponse");
@@ -108,7 +104,7 @@ void test("Deletions and puts answer with all previous values, however large the
   assert.equal((await engine.range({ all: true })).count, 0);
 });
 
-void test("A revision of any size is one response, so a client whose connection is cut misses nothing", async (context) => {
+void test("a revision of any size is one response, so a disconnected client misses nothing", async (context) => {
   const { engine, address, client } = await startServed(context);
   const keys = 24;
   await fill(engine, keys);
@@ -138,7 +134,7 @@ void test("A revision of any size is one response, so a client whose connection 
     all.events.map(({ kv }) => text(kv!.key)),
   );
 
-  // Plain HTTP must send the same. There each line is a response.
+  // Plain HTTP must send the same, with one response per line.
   const body = JSON.stringify({ create_request: { key: "YQ==", range_end: "Yg==", start_revision: revision, prev_kv: true } });
   const reader = (await fetch(`http://${address}/v3/watch`, { method: "POST", body })).body!.getReader();
   const parts: Buffer[] = [];

@@ -1,7 +1,4 @@
-/**
- * Tests the methods of Maintenance that concern the data: its size, and snapshots, which are
- * backups.
- */
+/** Tests the data-related Maintenance methods: size reporting, and snapshots (backups). */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { mkdtempSync, rmSync, statSync } from "node:fs";
@@ -14,7 +11,7 @@ import type { ProtoMessage } from "../api/schema/messages.ts";
 import { Engine } from "../index.ts";
 import { bytes, startServed } from "./test/wire.ts";
 
-void test("A snapshot comes in parts that say how much is left, ends with its digest, and can be restored", async (context) => {
+void test("a snapshot is streamed in chunks that report the remaining bytes, ends with its digest, and can be restored", async (context) => {
   const { client } = await startServed(context);
   for (let i = 0; i < 60; i++)
     await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: bytes("v".repeat(4_000)) });
@@ -43,7 +40,7 @@ void test("A snapshot comes in parts that say how much is left, ends with its di
   });
 });
 
-/** Returns the size of all files below a directory. */
+/** Returns the total size of the files under a directory. */
 async function fileBytes(directory: string): Promise<number> {
   const entries = await readdir(directory, { recursive: true, withFileTypes: true });
   const files = entries.filter((entry) => entry.isFile()).map((entry) => path.join(entry.parentPath, entry.name));
@@ -51,7 +48,7 @@ async function fileBytes(directory: string): Promise<number> {
   return files.reduce((sum, file) => sum + (statSync(file, { throwIfNoEntry: false })?.size ?? 0), 0);
 }
 
-void test("Status tells the size of the files on the disk and how much of it is data, also for a new server", async (context) => {
+void test("Status reports the on-disk size and how much of it is data, even for a new server", async (context) => {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-status-"));
   context.after(() => rmSync(directory, { recursive: true }));
   const dataDir = path.join(directory, "data");
@@ -62,8 +59,8 @@ void test("Status tells the size of the files on the disk and how much of it is 
   assert.ok(first.dbSize > 0 && first.dbSizeInUse <= first.dbSize && first.dbSizeQuota > 1 << 20);
   await client.call("etcdserverpb.KV", "Put", { key: bytes("k"), value: bytes("v".repeat(10_000)) });
   assert.ok((await status()).dbSizeInUse >= first.dbSizeInUse + 10_000);
-  // The node prepares files in the background, which takes some tenths of a second. Stores count
-  // whole sectors.
+  // The node preallocates files in the background, which takes a few tenths of a second. Stores
+  // count whole sectors.
   for (const until = Date.now() + 20_000; ; await setTimeout(50)) {
     const [{ diskBytes }, found] = await Promise.all([status(), fileBytes(dataDir)]);
     if (Math.abs(diskBytes - found) < 4_096) break;
@@ -88,7 +85,7 @@ void test("dbSize stays within the quota, and shrinks after a compaction and a d
   await put();
 });
 
-void test("Status of a server without files tells the size of its data, which is never 0", async (context) => {
+void test("Status of an in-memory server reports the size of its data, which is never 0", async (context) => {
   const { client } = await startServed(context);
   const before = await client.call("etcdserverpb.Maintenance", "Status", {});
   assert.ok(before.dbSize > 0);
@@ -97,7 +94,7 @@ void test("Status of a server without files tells the size of its data, which is
   assert.ok(after.dbSize >= 10_000 && after.dbSizeInUse === after.dbSize);
 });
 
-void test("The NOSPACE alarm is shown everywhere from the first refused write until there is room", async (context) => {
+void test("the NOSPACE alarm is shown everywhere from the first rejected write until space is freed", async (context) => {
   const { client, address } = await startServed(context, {}, { limits: { dataBytesMax: 2 << 20 } });
   const value = new Uint8Array(300_000);
   const put = (key: string, wanted: Uint8Array = value): Promise<unknown> =>
@@ -126,7 +123,7 @@ void test("The NOSPACE alarm is shown everywhere from the first refused write un
   assert.notEqual(await put("k0"), noSpace);
 });
 
-void test("A snapshot is released when its client leaves", async (context) => {
+void test("a snapshot is released when its client disconnects", async (context) => {
   const { client } = await startServed(context);
   for (let i = 0; i < 60; i++)
     await client.call("etcdserverpb.KV", "Put", { key: bytes(`k${i}`), value: new Uint8Array(20_000) });

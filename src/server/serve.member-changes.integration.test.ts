@@ -1,4 +1,4 @@
-/** Tests the methods of Cluster that change the members, with etcd's checks. */
+/** Tests the Cluster methods that change membership, including etcd's validation. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ProtoMessage } from "../api/schema/messages.ts";
@@ -6,7 +6,7 @@ import { startServed } from "./test/wire.ts";
 
 const CLUSTER = "etcdserverpb.Cluster";
 
-void test("MemberAdd, MemberPromote and MemberRemove check as etcd does", async (context) => {
+void test("MemberAdd, MemberPromote and MemberRemove validate as etcd does", async (context) => {
   const { client, engine } = await startServed(context);
   const add = (peerURLs: readonly string[], isLearner = false): Promise<ProtoMessage<"etcdserverpb.MemberAddResponse">> =>
     client.call(CLUSTER, "MemberAdd", { peerURLs, isLearner });
@@ -31,7 +31,7 @@ void test("MemberAdd, MemberPromote and MemberRemove check as etcd does", async 
     await assert.rejects(change(added.ID), { code: 5, message: "etcdserver: member not found" });
 });
 
-void test("MemberUpdate changes the peer URLs of a member, and refuses what is no such URL", async (context) => {
+void test("MemberUpdate changes a member's peer URLs and rejects invalid ones", async (context) => {
   const { client, engine } = await startServed(context);
   const { memberId: id } = engine;
   const update = (peerURLs: readonly string[], ID = id): Promise<readonly (readonly string[])[]> =>
@@ -53,7 +53,7 @@ void test("MemberUpdate changes the peer URLs of a member, and refuses what is n
   assert.deepEqual((await engine.members()).members[0]?.peerAddress, "10.0.0.1:2380,n1.example:2380");
 });
 
-void test("Alarm with DEACTIVATE repairs a member that has the alarm CORRUPT, and changes nothing for others", async (context) => {
+void test("Alarm with DEACTIVATE repairs a member with the CORRUPT alarm, and is a no-op for others", async (context) => {
   const { client, engine } = await startServed(context);
   const disarm = (memberID: string): Promise<ProtoMessage<"etcdserverpb.AlarmResponse">> =>
     client.call("etcdserverpb.Maintenance", "Alarm", { action: 2, memberID, alarm: 2 });

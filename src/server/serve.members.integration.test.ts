@@ -1,7 +1,4 @@
-/**
- * Tests what three members with front ends tell clients about each other, and how leadership is
- * moved.
- */
+/** Tests what three served members report about each other, and leadership transfer. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
@@ -12,7 +9,7 @@ import { serve } from "./serve.ts";
 import { NAMES, Served } from "./test/served-members.ts";
 
 void test(
-  "Every member tells the URLs of all members, also of a stopped one and of one with a new address",
+  "every member lists all members' URLs, including a stopped one and one with a new address",
   { timeout: 60_000 },
   async (context) => {
     const served = await Served.start(context);
@@ -42,7 +39,7 @@ void test(
     assert.deepEqual(await listed(asked, true), served.urls());
     assert.notDeepEqual(served.urls(), before);
 
-    // A second front end adds its address, and takes it back when it closes.
+    // A second server adds its address, and withdraws it when it closes.
     const engine = served.engines.get(asked)!;
     const second = await serve(engine, { listen: "127.0.0.1:0", advertise: ["https://outside:443"] });
     const both = { ...served.urls(), [asked]: [...served.urls()[asked]!, "https://outside:443"] };
@@ -53,13 +50,13 @@ void test(
   },
 );
 
-void test("d-engine's own clients are told the leader as soon as clients can reach it", { timeout: 60_000 }, async (context) => {
+void test("d-engine's own clients learn the leader as soon as clients can reach it", { timeout: 60_000 }, async (context) => {
   const served = await Served.start(context);
   const leader = served.leader();
   const asked = NAMES.find((name) => name !== leader.name)!;
   const metadata = (): Promise<ProtoMessage<"d_engine.server.cluster.ClusterMembership">> =>
     served.client(context, asked).call("d_engine.server.cluster.ClusterManagementService", "GetClusterMetadata", {});
-  // This is the state while a cluster starts. The leader has not yet told where clients reach it.
+  // Simulate cluster startup, when the leader has not yet published its client URLs.
   await served.servers.get(leader.name)!.close({ timeoutMs: 0 });
   internalsOf(leader)!.addresses.add([]);
   const urls = { ...served.urls(), [leader.name]: [] };
@@ -77,41 +74,37 @@ void test("d-engine's own clients are told the leader as soon as clients can rea
   assert.equal(leading?.address, served.servers.get(leader.name)!.addresses[0]);
 });
 
-void test(
-  "Metrics show the link to each other member, its traffic and its round trip time",
-  { timeout: 60_000 },
-  async (context) => {
-    const served = await Served.start(context);
-    const leader = served.leader();
-    const [away, other] = [...served.engines.values()].filter((engine) => engine !== leader) as [Engine, Engine];
-    const hex = (engine: Engine): string => engine.memberId.replace(/^0+/, "");
-    const gone = hex(away);
-    const read = async (sample: string): Promise<number> => {
-      const text = await (await fetch(`http://${served.servers.get(leader.name)!.addresses[0]!}/metrics`)).text();
-      const line = text.split("\n").find((each) => each.startsWith(`${sample} `));
-      assert.ok(line !== undefined, `${sample} is missing`);
-      return Number(line.split(" ").at(-1));
-    };
-    const until = async (sample: string, holds: (value: number) => boolean): Promise<void> => {
-      while (!holds(await read(sample))) await setTimeout(100);
-    };
-    for (const member of [gone, hex(other)]) {
-      await until(`etcd_network_active_peers{Local="${hex(leader)}",Remote="${member}"}`, (value) => value === 1);
-      await until(`etcd_network_peer_round_trip_time_seconds_count{To="${member}"}`, (value) => value > 0);
-      assert.ok((await read(`etcd_network_peer_sent_bytes_total{To="${member}"}`)) > 0);
-      assert.ok((await read(`etcd_network_peer_received_bytes_total{From="${member}"}`)) > 0);
-    }
-    const failures = `etcd_network_peer_sent_failures_total{To="${gone}"}`;
-    const before = await read(failures);
-    await served.stop(away.name);
-    await until(`etcd_network_active_peers{Local="${hex(leader)}",Remote="${gone}"}`, (value) => value === 0);
-    // Etcd's alert for members that are down needs more than one failure in a hundred seconds.
-    await until(failures, (value) => value > before + 3);
-  },
-);
+void test("metrics show each peer connection, its traffic and its round-trip time", { timeout: 60_000 }, async (context) => {
+  const served = await Served.start(context);
+  const leader = served.leader();
+  const [away, other] = [...served.engines.values()].filter((engine) => engine !== leader) as [Engine, Engine];
+  const hex = (engine: Engine): string => engine.memberId.replace(/^0+/, "");
+  const gone = hex(away);
+  const read = async (sample: string): Promise<number> => {
+    const text = await (await fetch(`http://${served.servers.get(leader.name)!.addresses[0]!}/metrics`)).text();
+    const line = text.split("\n").find((each) => each.startsWith(`${sample} `));
+    assert.ok(line !== undefined, `${sample} is missing`);
+    return Number(line.split(" ").at(-1));
+  };
+  const until = async (sample: string, holds: (value: number) => boolean): Promise<void> => {
+    while (!holds(await read(sample))) await setTimeout(100);
+  };
+  for (const member of [gone, hex(other)]) {
+    await until(`etcd_network_active_peers{Local="${hex(leader)}",Remote="${member}"}`, (value) => value === 1);
+    await until(`etcd_network_peer_round_trip_time_seconds_count{To="${member}"}`, (value) => value > 0);
+    assert.ok((await read(`etcd_network_peer_sent_bytes_total{To="${member}"}`)) > 0);
+    assert.ok((await read(`etcd_network_peer_received_bytes_total{From="${member}"}`)) > 0);
+  }
+  const failures = `etcd_network_peer_sent_failures_total{To="${gone}"}`;
+  const before = await read(failures);
+  await served.stop(away.name);
+  await until(`etcd_network_active_peers{Local="${hex(leader)}",Remote="${gone}"}`, (value) => value === 0);
+  // etcd's alert for down members needs more than one failure per 100 seconds.
+  await until(failures, (value) => value > before + 3);
+});
 
 void test(
-  "MoveLeader moves leadership if the leader is asked, and fails with etcd's errors",
+  "MoveLeader transfers leadership when sent to the leader, and fails with etcd's errors",
   { timeout: 60_000 },
   async (context) => {
     const served = await Served.start(context);
@@ -127,7 +120,7 @@ void test(
     assert.equal(old.leader()?.id, target.memberId);
     await old.put("k", "v");
 
-    // The engine of any member can move leadership.
+    // Any member's engine can transfer leadership.
     await third.cluster.moveLeader(third.memberId);
     assert.ok(third.isLeader());
     await old.cluster.moveLeader();

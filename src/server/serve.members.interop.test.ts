@@ -15,7 +15,7 @@ function run(program: string, args: readonly string[]): Promise<{ readonly code:
 }
 
 void test(
-  "etcdctl moves the leadership",
+  "etcdctl transfers leadership",
   { skip: !isInstalled("etcdctl") && "there is no etcdctl on this machine", timeout: 60_000 },
   async (context) => {
     const served = await Served.start(context);
@@ -30,7 +30,7 @@ void test(
 );
 
 void test(
-  "Go's client learns all endpoints from any single one",
+  "Go's client discovers all endpoints from any one of them",
   { skip: GO_PROGRAM === undefined && "ETCD_GO_CLIENT names no program", timeout: 60_000 },
   async (context) => {
     const served = await Served.start(context);

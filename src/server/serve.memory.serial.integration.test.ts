@@ -1,7 +1,7 @@
 /**
- * Attacks a process that may use 300 MB. The clients make its server keep as much in memory as they
- * can, and the bounds must follow the available memory. Each attack counts what it has seen of the
- * server. So an attack that the server refused at once does not pass as one that it has survived.
+ * Attacks a process limited to 300 MB. Clients make the server buffer as much as they can, and its
+ * limits must scale with the available memory. Each attack counts what it observed from the server,
+ * so that one rejected outright does not pass as one survived.
  */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -23,11 +23,11 @@ import { packTxn } from "../core/kv/commands/txn-codec.ts";
 const LIMIT_MB = 300;
 const CONNECTIONS = 30;
 const CALLS = 8;
-/** The number of connections of attacks with one call on each connection. */
+/** Number of connections for attacks that make one call per connection. */
 const MANY_CONNECTIONS = 1_000;
 const skip = process.platform === "linux" ? false : "the system does not say how much memory a process had";
 
-/** Starts the application. It ends with the test. */
+/** Starts the application and stops it when the test ends. */
 async function start(context: TestContext, dataDir = "memory:"): Promise<{ readonly address: string; peakMb(): number }> {
   // The young generation takes 48 MB.
   const limit = `--max-old-space-size=${LIMIT_MB - 48}`;
@@ -47,7 +47,7 @@ async function start(context: TestContext, dataDir = "memory:"): Promise<{ reado
   };
 }
 
-/** Returns a gRPC message with its prefix. */
+/** Encodes a length-prefixed gRPC message. */
 function framed(message: Uint8Array): Buffer {
   const prefix = Buffer.alloc(5);
   prefix.writeUInt32BE(message.length, 1);
@@ -61,31 +61,28 @@ function open(context: TestContext, address: string, initialWindowSize: number):
   return session;
 }
 
-/** Records what the clients of an attack have seen of the server. */
+/** What an attack's clients have observed from the server. */
 class Seen {
-  /** The number of answers that have begun, and of which nothing was read. */
+  /** Number of responses that have started but are unread. */
   answers = 0;
-  /**
-   * The number of calls and connections that the server has refused or ended to stay within its
-   * bounds.
-   */
+  /** Number of calls and connections that the server rejected or closed to stay within its limits. */
   bounded = 0;
 }
 
 /**
- * An attack may return a function. It is called at the end, and returns for how many clients there
- * was an answer or a refusal.
+ * An attack may return a function, called at the end, that returns how many clients got a response
+ * or a rejection.
  */
 type Attack = (context: TestContext, address: string, seen: Seen) => (() => Promise<number> | number) | void;
 
-/** The server makes only a few large answers at a time. At least this many must wait. */
+/** Minimum number of pending responses. The server builds only a few large ones at a time. */
 const ANSWERS_MIN = 3;
-/** How long clients that read again wait for an answer, in seconds. */
+/** How long clients wait for a response once they resume reading, in seconds. */
 const READ_SECONDS = 15;
-/** Fewer bytes are an error, or only the head of an answer. */
+/** Anything smaller is an error or just response headers. */
 const ANSWER_BYTES = 50_000;
 
-/** gRPC's code for an exceeded bound. */
+/** The gRPC status code for an exceeded limit. */
 const RESOURCE_EXHAUSTED = "8";
 
 function ask(
@@ -95,7 +92,7 @@ function ask(
   { seen, isWhole = true }: { readonly seen: Seen; readonly isWhole?: boolean },
 ): void {
   const stream = session.request({ ":method": "POST", ":path": path, "content-type": "application/grpc", te: "trailers" });
-  // The server refuses the stream with ENHANCE_YOUR_CALM.
+  // The server rejects the stream with ENHANCE_YOUR_CALM.
   stream.on("error", () => seen.bounded++);
   stream.on("response", (head) => {
     if (head["grpc-status"] === undefined) seen.answers++;
@@ -111,9 +108,7 @@ interface Calls {
   readonly isWhole?: boolean;
 }
 
-/**
- * Returns an attack whose clients make the same call again and again, and never read the answers.
- */
+/** Returns an attack whose clients repeat one call and never read the responses. */
 function askAll(
   path: string,
   message: readonly number[] | Uint8Array,
@@ -127,21 +122,18 @@ function askAll(
   };
 }
 
-/** Waits until enough clients have got something, and returns how many. */
+/** Waits until enough clients have received something, and returns how many. */
 async function seenBy(count: () => number): Promise<number> {
   for (let seconds = 0; count() < ANSWERS_MIN && seconds < READ_SECONDS; seconds++) await setTimeout(1_000);
   return count();
 }
 
 interface Http1Calls extends Calls {
-  /** The smallest number of bytes that count as an answer. */
+  /** Minimum number of bytes that count as a response. */
   readonly answerBytes?: number;
 }
 
-/**
- * Returns an attack over HTTP/1.1. The clients send the same request again and again, do not wait
- * for its answer, and read nothing.
- */
+/** Returns an HTTP/1.1 attack whose clients pipeline one request repeatedly and read nothing. */
 function askHttp1(
   request: string,
   { connections = CONNECTIONS, calls = CALLS, answerBytes = ANSWER_BYTES }: Http1Calls = {},
@@ -166,16 +158,16 @@ const get = (path: string): string => `GET ${path} HTTP/1.1\r\nHost: localhost\r
 const post = (path: string, body: string): string =>
   `POST ${path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${body.length}\r\n\r\n${body}`;
 
-/** The fields `key` and `range_end` of most requests, for all keys. */
+/** The `key` and `range_end` fields that select all keys in most requests. */
 const EVERYTHING = [0x0a, 1, 0, 0x12, 1, 0];
 /**
- * The fields for the keys from k1 up to k11. They have 1.2 MB, so several of them fit in each
- * answer to a batch of writes.
+ * The fields for the keys from k1 up to k11. They total 1.2 MB, so several such ranges fit in a
+ * write batch's response.
  */
 const MANY = [0x0a, 2, 0x6b, 0x31, 0x12, 3, 0x6b, 0x31, 0x31];
 const ONE = [0x0a, 2, 0x6b, 0x31];
 const READ = [0x12, 2 + MANY.length, 0x0a, MANY.length, ...MANY];
-/** These reads have 7 MB, so they fill the answer to a batch. */
+/** These reads total 7 MB, which fills a batch's response. */
 const READ_SIX = Array.from({ length: 6 }, () => READ).flat();
 const PUT = [0x12, 5, 0x12, 3, 0x0a, 1, 0x78];
 const READ_JSON = { request_range: { key: btoa("k1"), range_end: btoa("k11") } };
@@ -184,7 +176,7 @@ const TXN_JSON = JSON.stringify({
 });
 const ALL_JSON = JSON.stringify({ key: "AA==", range_end: "AA==" });
 
-/** Returns a field of a message. The tag says that the field has a length. */
+/** Encodes a field. The tag must have the length-delimited wire type. */
 function field(tag: number, content: Uint8Array): Buffer {
   const length: number[] = [];
   let left = content.length;
@@ -192,12 +184,12 @@ function field(tag: number, content: Uint8Array): Buffer {
   return Buffer.concat([Buffer.from([tag, ...length, left]), content]);
 }
 
-/** A name that is almost as long as it may be. */
+/** A name just under the maximum length. */
 const LONG = Buffer.alloc(32_000, "n");
-/** The number of calls with long names on each connection. */
+/** Number of long-name calls per connection. */
 const LONG_CALLS = 70;
 
-/** One lease holds a lock with a long name, and another asks for it again and again. */
+/** One lease holds a lock with a long name, and another requests it repeatedly. */
 function waitForLock(context: TestContext, address: string, seen: Seen): () => number {
   const lock = (lease: number): Buffer => framed(Buffer.concat([field(0x0a, LONG), Buffer.from([0x10, lease])]));
   const go = async (): Promise<void> => {
@@ -215,8 +207,8 @@ function waitForLock(context: TestContext, address: string, seen: Seen): () => n
 }
 
 /**
- * Makes one call after another with a short pause, so that the server finds few of them in each tick. So the calls are
- * in many batches, and each batch may have a long answer.
+ * Paces the calls so that the server sees few per event-loop tick. This spreads them over many
+ * batches, each of which may have a large response.
  */
 function askInTurns(path: string, message: readonly number[]): Attack {
   return (context, address, seen) => {
@@ -232,12 +224,12 @@ function askInTurns(path: string, message: readonly number[]): Attack {
   };
 }
 
-/** Returns operations whose long reads lie in nested transactions. */
+/** Returns operations with large reads inside nested transactions. */
 function nested(depth: number): Buffer {
   return depth === 0 ? Buffer.from(READ_SIX) : field(0x12, field(0x22, nested(depth - 1)));
 }
 
-/** Gives a lease 6 MB of keys, and asks for them again and again. */
+/** Attaches 6 MB of keys to a lease and requests them repeatedly. */
 function askForLeaseKeys(context: TestContext, address: string, seen: Seen): void {
   const send = (path: string, body: object): Promise<Response> =>
     fetch(`http://${address}/v3/${path}`, { method: "POST", body: JSON.stringify(body) });
@@ -250,7 +242,7 @@ function askForLeaseKeys(context: TestContext, address: string, seen: Seen): voi
   go().catch(() => {});
 }
 
-/** Writes large values and deletes them again, and never reads the previous values. */
+/** Writes and deletes large values without ever reading the previous values. */
 function deleteAll(context: TestContext, address: string, seen: Seen): void {
   const body = new Uint8Array(150_000);
   for (let i = 0; i < CONNECTIONS; i++) {
@@ -366,8 +358,8 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
 };
 
 test(
-  "clients that do not read answers or finish requests cannot exhaust the memory of a small process",
-  // Each attack has a server of its own, and most of its time is waiting.
+  "clients that do not read responses or finish requests cannot exhaust a small process's memory",
+  // Each attack has its own server and spends most of its time waiting.
   { skip, timeout: 900_000, concurrency: 2 },
   async (all) => {
     const tests = Object.entries(ATTACKS).map(([name, attack]) =>
@@ -376,7 +368,7 @@ test(
         const seen = new Seen();
         const look = attack(context, address, seen);
         let before = 0;
-        // The server may need a while until its memory grows no more.
+        // The server's memory use may take a while to plateau.
         for (
           let tries = 0, peak = peakMb();
           peak > before || (look === undefined && seen.answers < ANSWERS_MIN && tries < 15);
@@ -392,7 +384,7 @@ test(
         );
         assert.ok(before < LIMIT_MB, `${before.toFixed(0)} MB`);
         assert.ok(seen.answers >= ANSWERS_MIN, "the attack has had no effect");
-        // The server may still be busy with requests of clients that have left.
+        // The server may still be busy with requests from disconnected clients.
         let status = 0;
         for (let tries = 0; status !== 200 && tries < 60; tries++) {
           ({ status } = await fetch(`http://${address}/health`));
@@ -405,14 +397,14 @@ test(
   },
 );
 
-/** A put of a megabyte, as gRPC sends it. Its key is one of ten. */
+/** A gRPC-encoded 1 MB put to one of ten keys. */
 function largePut(i: number): Buffer {
   const value = Buffer.alloc(1_000_000, i);
   // 1,000,000 as a varint.
   return framed(Buffer.concat([Buffer.from([0x0a, 2, 0x6c, 0x30 + (i % 10), 0x12, 0xc0, 0x84, 0x3d]), value]));
 }
 
-/** Resolves when the call has ended, with its status. */
+/** Resolves with the call's status once it ends. */
 async function statusOf(session: ClientHttp2Session, path: string, bytes: Buffer): Promise<unknown> {
   const stream = session.request({ ":method": "POST", ":path": path, "content-type": "application/grpc", te: "trailers" });
   let status: unknown;
@@ -425,7 +417,7 @@ async function statusOf(session: ClientHttp2Session, path: string, bytes: Buffer
 const PUTS = 300;
 
 test(
-  "clients that overwrite large values again and again cannot exhaust the memory of a small process",
+  "clients that repeatedly overwrite large values cannot exhaust a small process's memory",
   { skip, timeout: 900_000 },
   async (all) => {
     for (const where of ["in memory", "on disk"]) {
@@ -433,7 +425,7 @@ test(
         await all.test(`${clients} at once, the data ${where}`, async (context) => {
           const directory = where === "on disk" ? mkdtempSync(join(tmpdir(), "d-engine-memory-")) : undefined;
           const { address, peakMb } = await start(context, directory);
-          // After the application has ended.
+          // Runs after the application has exited.
           context.after(() => directory !== undefined && rmSync(directory, { recursive: true, force: true }));
           let next = 0;
           const write = async (): Promise<void> => {

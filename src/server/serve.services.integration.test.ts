@@ -1,6 +1,6 @@
 /**
- * Tests the services over the network where no comparison with etcd does: order, waiting,
- * cancellation and refusals.
+ * Tests service behavior that the comparisons with etcd do not cover: ordering, waiting,
+ * cancellation and rejections.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -22,7 +22,7 @@ function put(client: WireClient, key: string, value: string): Promise<ProtoMessa
   return client.call("etcdserverpb.KV", "Put", { key: bytes(key), value: bytes(value) });
 }
 
-/** Reads this many responses. */
+/** Reads `count` responses. */
 async function take<T>(from: AsyncIterator<T>, count: number): Promise<T[]> {
   const found: T[] = [];
   while (found.length < count) {
@@ -39,7 +39,7 @@ function openWatch(client: WireClient): { readonly call: WatchCall; readonly res
   return { call, responses: call[Symbol.asyncIterator]() };
 }
 
-void test("The watches of a stream are answered in the order of their requests, including those that are refused", async (context) => {
+void test("watch requests on a stream get responses in request order, including rejected ones", async (context) => {
   const { client } = await startServed(context);
   const { call, responses } = openWatch(client);
   for (const create_request of [
@@ -72,7 +72,7 @@ void test("The watches of a stream are answered in the order of their requests, 
   call.cancel();
 });
 
-void test("A cancelled watch gets one last response, and its id can be used again; cancelling an unknown watch is not answered", async (context) => {
+void test("a canceled watch gets one last response and its ID can be reused, while canceling an unknown watch gets none", async (context) => {
   const { client } = await startServed(context);
   const { call, responses } = openWatch(client);
   call.send({ create_request: { key: bytes("a") } });
@@ -90,7 +90,7 @@ void test("A cancelled watch gets one last response, and its id can be used agai
   call.cancel();
 });
 
-void test("A watch whose history is gone is created, then cancelled with the first revision that can be read", async (context) => {
+void test("a watch on compacted history is created, then canceled with the oldest readable revision", async (context) => {
   const { client } = await startServed(context);
   for (const value of ["1", "2", "3"]) await put(client, "a", value);
   await client.call("etcdserverpb.KV", "Compact", { revision: 3 });
@@ -100,7 +100,7 @@ void test("A watch whose history is gone is created, then cancelled with the fir
   assert.equal(created!.created, true);
   assert.deepEqual([cancelled!.canceled, cancelled!.compact_revision, cancelled!.cancel_reason], [true, 3, ""]);
   assert.equal(cancelled!.header!.revision, 0);
-  // Clients also cancel such a watch themselves, and must get an answer.
+  // Clients also cancel such a watch themselves, and must get a response.
   call.send({ cancel_request: { watch_id: id(0) } });
   const [answer] = await take(responses, 1);
   assert.equal(answer!.canceled, true);
@@ -110,7 +110,7 @@ void test("A watch whose history is gone is created, then cancelled with the fir
   call.cancel();
 });
 
-void test("Progress is sent after all events up to its revision, and only on a stream with watches", async (context) => {
+void test("progress is sent after all events up to its revision, and only on a stream with watches", async (context) => {
   const { client } = await startServed(context);
   const { call, responses } = openWatch(client);
   call.send({ progress_request: {} });
@@ -134,7 +134,7 @@ void test("Progress is sent after all events up to its revision, and only on a s
   call.cancel();
 });
 
-void test("Progress is not sent before the old events of a watch that was created just after the request for progress", async (context) => {
+void test("progress does not overtake the old events of a watch created just after the progress request", async (context) => {
   const { client } = await startServed(context);
   for (let i = 0; i < 50; i++) await put(client, "k", String(i));
   const { call, responses } = openWatch(client);
@@ -159,7 +159,7 @@ void test("Progress is not sent before the old events of a watch that was create
   call.cancel();
 });
 
-void test("A watch above the limit is refused, and the others of its stream continue", async (context) => {
+void test("a watch above the limit is rejected, and the others on its stream continue", async (context) => {
   const warnings: string[] = [];
   const log = ({ level, message }: LogRecord): void => void (level === "warn" && warnings.push(message));
   const { client } = await startServed(context, {}, { limits: { watchersMax: 2 }, log });
@@ -181,7 +181,7 @@ void test("A watch above the limit is refused, and the others of its stream cont
   call.cancel();
 });
 
-void test("A watch that is cancelled at once is first answered as created, in the order of the requests", async (context) => {
+void test("an immediately canceled watch is first reported as created, in request order", async (context) => {
   const { client } = await startServed(context);
   const { call, responses } = openWatch(client);
   call.send({ create_request: { key: bytes("a"), watch_id: id(1) } });
@@ -202,7 +202,7 @@ void test("A watch that is cancelled at once is first answered as created, in th
 });
 
 void test(
-  "Thousands of watches on one stream are created, get the events of their own keys, and are cancelled",
+  "thousands of watches on one stream are created, receive their own keys' events, and are canceled",
   { timeout: 30_000 },
   async (context) => {
     const { client } = await startServed(context);
@@ -225,36 +225,32 @@ void test(
   },
 );
 
-void test(
-  "The watch of a client that does not read continues from history and loses no event",
-  { timeout: 30_000 },
-  async (context) => {
-    const { client } = await startServed(context);
-    const { call, responses } = openWatch(client);
-    call.send({ create_request: { key: bytes("k") } });
-    await take(responses, 1);
-    const value = "x".repeat(10_000);
-    const writes = 400;
-    for (let i = 0; i < writes; i++) await put(client, "k", `${i}${value}`);
-    const events = [];
-    while (events.length < writes) {
-      // oxlint-disable-next-line no-await-in-loop -- one after another
-      const [response] = await take(responses, 1);
-      events.push(...response!.events);
-    }
-    assert.deepEqual(
-      events.map((event) => Number.parseInt(text(event.kv!.value), 10)),
-      Array.from({ length: writes }, (_, i) => i),
-    );
-    call.cancel();
-  },
-);
+void test("a stalled client's watch resumes from history and loses no event", { timeout: 30_000 }, async (context) => {
+  const { client } = await startServed(context);
+  const { call, responses } = openWatch(client);
+  call.send({ create_request: { key: bytes("k") } });
+  await take(responses, 1);
+  const value = "x".repeat(10_000);
+  const writes = 400;
+  for (let i = 0; i < writes; i++) await put(client, "k", `${i}${value}`);
+  const events = [];
+  while (events.length < writes) {
+    // oxlint-disable-next-line no-await-in-loop -- one after another
+    const [response] = await take(responses, 1);
+    events.push(...response!.events);
+  }
+  assert.deepEqual(
+    events.map((event) => Number.parseInt(text(event.kv!.value), 10)),
+    Array.from({ length: writes }, (_, i) => i),
+  );
+  call.cancel();
+});
 
-void test("The renewals of a stream are answered in order, also for leases that are gone, and the stream ends after its client's half", async (context) => {
+void test("renewals on a stream get responses in order, even for missing leases, and the stream ends after the client half-closes", async (context) => {
   const { client } = await startServed(context);
   const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 100 });
   const call = client.stream("etcdserverpb.Lease", "LeaseKeepAlive");
-  // A client has one stream for all its leases, and may have many.
+  // A client multiplexes all its leases, possibly many, on one stream.
   const asked = [ID, id(1), ID, id(0), ID, ...Array.from({ length: 20_000 }, () => ID)];
   for (const one of asked) call.send({ ID: one });
   call.end();
@@ -266,7 +262,7 @@ void test("The renewals of a stream are answered in order, also for leases that 
   );
 });
 
-void test("A lease has 2 to 9,000,000,000 seconds, and an id of 63 bits if the client gives none", async (context) => {
+void test("a lease has a TTL of 2 to 9,000,000,000 seconds, and a 63-bit ID if the client gives none", async (context) => {
   const { client } = await startServed(context);
   const grant = (
     request: MessageInit<"etcdserverpb.LeaseGrantRequest">,
@@ -282,7 +278,7 @@ void test("A lease has 2 to 9,000,000,000 seconds, and an id of 63 bits if the c
   assert.equal((await client.call("etcdserverpb.Lease", "LeaseLeases", {})).leases.length, 55);
 });
 
-void test("All leases are listed in the order in which they expire", async (context) => {
+void test("leases are listed in expiry order", async (context) => {
   const { client } = await startServed(context);
   const ids = [id(3), "ffffffffffffffff", id(1), "0123456789abcdef", "8000000000000000", id(200)];
   for (const [at, ID] of ids.entries()) await client.call("etcdserverpb.Lease", "LeaseGrant", { ID, TTL: 600 + at });
@@ -294,7 +290,7 @@ void test("All leases are listed in the order in which they expire", async (cont
   assert.equal(header!.revision, 1);
 });
 
-void test("A range as a stream has all kvs of the range, and the other fields at its end", async (context) => {
+void test("a streamed range has all of the range's kvs, with the other fields at the end", async (context) => {
   const { client } = await startServed(context);
   const value = "v".repeat(3_000);
   for (let i = 0; i < 400; i++) await put(client, `k${String(i).padStart(4, "0")}`, value);
@@ -319,14 +315,14 @@ void test("A range as a stream has all kvs of the range, and the other fields at
   await assert.rejects(sorted.next(), { code: 12 });
 });
 
-void test("A lock passes from client to client in the order of their requests, and a client that gives up leaves no key", async (context) => {
+void test("a lock passes between clients in request order, and a client that aborts leaves no key", async (context) => {
   const { client } = await startServed(context);
   const lease = async (): Promise<string> => (await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 600 })).ID;
   const name = bytes("L");
   const keys = async (): Promise<number> =>
     (await client.call("etcdserverpb.KV", "Range", { key: bytes("L/"), range_end: bytes("L0") })).count;
   const first = await client.call("v3lockpb.Lock", "Lock", { name, lease: await lease() });
-  // When the holder asks again, it gets the same key.
+  // A holder that locks again gets the same key.
   const again = await client.call("v3lockpb.Lock", "Lock", {
     name,
     lease: Buffer.from(first.key).toString().slice(2).padStart(16, "0"),
@@ -360,7 +356,7 @@ void test("A lock passes from client to client in the order of their requests, a
   });
 });
 
-void test("A client that waits for a lock or an election is refused as soon as its lease has ended, although the holder stays", async (context) => {
+void test("a client waiting for a lock or election is rejected as soon as its lease ends, even if the holder remains", async (context) => {
   const { client } = await startServed(context);
   const lock = async (lease?: string): Promise<unknown> =>
     client.call("v3lockpb.Lock", "Lock", { name: bytes("L"), ...(lease === undefined ? {} : { lease }) });
@@ -391,7 +387,7 @@ void test("A client that waits for a lock or an election is refused as soon as i
   }
 });
 
-void test("An election has one leader, and observers see its latest value and then the next leader", async (context) => {
+void test("an election has one leader, and observers see its latest value and then the next leader", async (context) => {
   const { client } = await startServed(context);
   const name = bytes("E");
   await assert.rejects(client.call("v3electionpb.Election", "Leader", { name }), { code: 2, message: "election: no leader" });
@@ -408,12 +404,12 @@ void test("An election has one leader, and observers see its latest value and th
   assert.ok(leader !== undefined);
   const lost = { leader: one.leader, value: bytes("x") };
   await assert.rejects(client.call("v3electionpb.Election", "Proclaim", lost), { code: 2, message: "election: not leader" });
-  // Resigning again has no effect, and is not an error.
+  // Resigning again is a no-op, not an error.
   await client.call("v3electionpb.Election", "Resign", { leader: one.leader });
   await observed.return?.();
 });
 
-void test("The head of each stream is sent as soon as the client can miss nothing, even if there is no event", async (context) => {
+void test("a stream's headers are sent as soon as the client cannot miss anything, even with no event", async (context) => {
   const { client } = await startServed(context);
   const opened = await Promise.all([
     client.opened("etcdserverpb.Watch", "Watch"),
@@ -427,7 +423,7 @@ void test("The head of each stream is sent as soon as the client can miss nothin
   for (const call of opened) call.cancel();
 });
 
-void test("d-engine's own protocol writes, reads, scans and watches, and has a number for each error", async (context) => {
+void test("d-engine's own protocol writes, reads, scans and watches, with a numeric code for each error", async (context) => {
   const { client } = await startServed(context);
   const service = "d_engine.client.RaftClientService";
   const write = (command: MessageInit<"d_engine.client.WriteCommand">): Promise<ProtoMessage<"d_engine.client.ClientResponse">> =>
@@ -476,7 +472,7 @@ void test("d-engine's own protocol writes, reads, scans and watches, and has a n
   await watched.return?.();
 });
 
-void test("The hash of the data belongs to a revision, and comes with the first revision of history", async (context) => {
+void test("the data hash is tied to a revision and comes with the first revision of history", async (context) => {
   const { client } = await startServed(context);
   const hash = (revision: number): Promise<ProtoMessage<"etcdserverpb.HashKVResponse">> =>
     client.call("etcdserverpb.Maintenance", "HashKV", { revision });
@@ -495,7 +491,7 @@ void test("The hash of the data belongs to a revision, and comes with the first 
   await assert.rejects(hash(99), { code: 11, message: "etcdserver: mvcc: required revision is a future revision" });
 });
 
-void test("Health and reflection answer as tools expect", async (context) => {
+void test("health and reflection respond as tools expect", async (context) => {
   const { client } = await startServed(context);
   assert.equal((await client.call("grpc.health.v1.Health", "Check", {})).status, 1);
   await assert.rejects(client.call("grpc.health.v1.Health", "Check", { service: "x" }), { code: 5, message: "unknown service" });
@@ -523,7 +519,7 @@ void test("Health and reflection answer as tools expect", async (context) => {
   call.cancel();
 });
 
-void test("Bytes that are not a message are refused with etcd's error, and an unknown method is unimplemented", async (context) => {
+void test("a malformed message is rejected with etcd's error, and an unknown method is unimplemented", async (context) => {
   const { client } = await startServed(context);
   const raw = (path: string, request: Uint8Array): Promise<Uint8Array> => {
     const same = (message: Uint8Array): Uint8Array => message;
@@ -549,7 +545,7 @@ void test("Bytes that are not a message are refused with etcd's error, and an un
   });
 });
 
-void test("The engine's limit of operations in a transaction holds for clients too", async (context) => {
+void test("the engine's limit on operations per transaction also applies to clients", async (context) => {
   const { client } = await startServed(context, {}, { limits: { txnOpsMax: 300 } });
   const txn = (count: number): Promise<ProtoMessage<"etcdserverpb.TxnResponse">> =>
     client.call("etcdserverpb.KV", "Txn", {

@@ -1,7 +1,7 @@
 /**
- * A server for clients of an embedded engine. It serves gRPC and HTTP on the same port, so etcd's
- * clients, d-engine's clients, curl and Prometheus can all use it. The server owns its sockets and
- * threads. The engine belongs to the caller, and stays open when the server closes.
+ * A network server for an embedded engine. It serves gRPC and HTTP on the same port, for etcd
+ * clients, d-engine clients, curl and Prometheus. The server owns its sockets and threads. The
+ * caller owns the engine, which stays open when the server closes.
  */
 import type { Certificate } from "../client/certificates/certificate.ts";
 import type { CertificateUse } from "../client/certificates/certificates.ts";
@@ -28,27 +28,26 @@ const KNOWN_CLOSE: ReadonlySet<string> = new Set(["timeoutMs"]);
 
 /** A running server. */
 export interface Server extends AsyncDisposable {
-  /** The places where the server listens, as "host:port" or "unix:PATH". */
+  /** The listen addresses, as "host:port" or "unix:PATH". */
   readonly addresses: readonly string[];
-  /** The number of threads that serve, including the caller's. */
+  /** Number of server threads, including the calling thread. */
   readonly frontEnds: number;
   /**
-   * Reads the certificate files again, for example after they were renewed. The server also looks
-   * at them every 5 seconds. Throws INVALID_ARGUMENT if the new files are not valid, and then keeps
-   * the old certificates.
+   * Reloads the certificate files, for example after a rotation. The server also polls them every 5
+   * seconds. If the new files are invalid, throws INVALID_ARGUMENT and keeps the old certificates.
    */
   renewCertificates(): void;
   /**
-   * Stops accepting connections, waits up to `timeoutMs` (default 5,000) for running calls, then
-   * closes. The engine stays open. Further calls change nothing.
+   * Stops accepting connections, waits up to `timeoutMs` (default 5,000) for in-flight calls, then
+   * closes. The engine stays open. Idempotent.
    */
   close(options?: { readonly timeoutMs?: number | undefined }): Promise<void>;
 }
 
 /**
- * Serves etcd's API, d-engine's own API and HTTP for an engine of this process. Rejects with
- * INVALID_ARGUMENT for invalid options, with IN_USE if a port or a socket is taken, and with
- * UNSUPPORTED for an engine that Engine.open did not open.
+ * Serves etcd's API, d-engine's own API and HTTP for an engine in this process. Rejects with
+ * INVALID_ARGUMENT for invalid options, IN_USE if a port or socket is taken, and UNSUPPORTED for an
+ * engine that was not opened by Engine.open.
  */
 export async function serve(engine: Engine, options: ServeOptions = {}): Promise<Server> {
   const resolved = resolveServeOptions(options);
@@ -60,8 +59,8 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
   let threads: FrontThreads | undefined;
   try {
     for (const place of resolved.listen) {
-      // The places are opened one after another. So the addresses keep the order of the options, and
-      // port 0 cannot take a port that an earlier address names.
+      // Bind sequentially, so that the addresses keep the order of the options and port 0 cannot
+      // take a port that an earlier address specifies.
       // oxlint-disable-next-line no-await-in-loop -- at most sixteen
       places.push(await openFirst(first, place, frontEnds > 1 && !places.some((open) => sharePort(open, place))));
     }
@@ -92,10 +91,7 @@ export async function serve(engine: Engine, options: ServeOptions = {}): Promise
   return server;
 }
 
-/**
- * Renews the certificate of all front ends. A thread that is started again later gets the newest
- * one.
- */
+/** Rotates the certificate in all server threads. A thread that restarts later gets the latest one. */
 function watchCertificate(
   engine: Engine,
   { source, current, terms }: ClientCertificate,
@@ -112,8 +108,8 @@ function watchCertificate(
 }
 
 /**
- * Tells whether there can be several front ends. In a bundle, the file of the threads may be
- * missing, and then there is only one.
+ * Returns whether multiple server threads are possible. A bundle may lack the thread's entry file,
+ * in which case there is only one.
  */
 function canHaveSeveral(engine: Engine, { listen }: ResolvedServeOptions): boolean {
   return canAttach(engine) && canSharePort() && hasThreadFile(frontThreadFile()) && listen.some(({ kind }) => kind === "tcp");
@@ -121,12 +117,12 @@ function canHaveSeveral(engine: Engine, { listen }: ResolvedServeOptions): boole
 
 const routes = new WeakMap<Server, Routes>();
 
-/** Returns the routes of plain HTTP of a server that this copy of the package has created. */
+/** Returns the plain HTTP routes of a server created by this copy of the package. */
 export function routesOf(server: Server): Routes {
   return routes.get(server)!;
 }
 
-/** The certificate that clients are shown. Other listeners of the same process can show it too. */
+/** The certificate presented to clients. Other listeners in the process can present it too. */
 interface ShownCertificate {
   tls: ListenerTls | undefined;
   readonly onRenewed: ((tls: ListenerTls) => void)[];
@@ -135,7 +131,7 @@ interface ShownCertificate {
 const shownCertificates = new WeakMap<Server, ShownCertificate>();
 
 /**
- * Returns the certificate that a server of this copy of the package shows, or undefined without
+ * Returns the certificate presented by a server from this copy of the package, or undefined without
  * TLS. `onRenewed` is called with each new certificate.
  */
 export function tlsOf(server: Server, onRenewed: (tls: ListenerTls) => void): ListenerTls | undefined {
@@ -144,16 +140,13 @@ export function tlsOf(server: Server, onRenewed: (tls: ListenerTls) => void): Li
   return shown.tls;
 }
 
-/** Opens a place in the first front end, which finds the port that the others are to share. */
+/** Listens in the first server thread, which picks the port that the others will share. */
 async function openFirst(front: FrontEnd, place: ListenPlace, isShared: boolean): Promise<ListenPlace> {
   if (place.kind === "unix" || !isShared) return front.open(place, false);
   return front.open(await findSharedPort(place), true);
 }
 
-/**
- * Returns the URLs for clients. Sockets in the file system are left out, because other machines
- * cannot reach them.
- */
+/** Returns the client URLs. Unix domain sockets are omitted because other machines cannot reach them. */
 function urlsOf(places: readonly ListenPlace[], engine: Engine): readonly string[] {
   const { peerAddress } = internalsOf(engine)!.status.node;
   return places
@@ -174,7 +167,7 @@ interface Running {
   readonly addresses: readonly string[];
   readonly frontEnds: number;
   readonly certificate: CertificateUse | undefined;
-  /** Takes back the server's addresses, so that clients are no longer sent here. */
+  /** Withdraws the server's advertised addresses, so that clients are no longer directed here. */
   readonly takeBack: () => void;
 }
 

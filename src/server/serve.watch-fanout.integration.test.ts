@@ -1,6 +1,6 @@
 /**
- * Tests very many watches of one key. Each must get every event, and a client that does not read
- * must take almost no memory of the server.
+ * Tests many watches on one key. Each must receive every event, and a stalled client must use
+ * almost no server memory.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -11,7 +11,7 @@ const WATCHES = 1_000;
 const WRITES = 300;
 const VALUE = "x".repeat(1_000);
 
-void test("A thousand watches on a connection that nobody reads take almost no memory, and then continue where they were", async (context) => {
+void test("1,000 watches on a stalled connection use almost no memory, then resume where they left off", async (context) => {
   const { engine, client } = await startServed(context);
   const call = client.stream("etcdserverpb.Watch", "Watch");
   const responses: AsyncIterator<ProtoMessage<"etcdserverpb.WatchResponse">> = call[Symbol.asyncIterator]();
@@ -29,7 +29,7 @@ void test("A thousand watches on a connection that nobody reads take almost no m
   };
   await Promise.all([writer(), writer(), writer()]);
   const grown = process.memoryUsage().rss - before;
-  // If each watch kept its own events, they would take 300 MB.
+  // If each watch buffered its own events, they would take 300 MB.
   assert.ok(grown < 100 << 20, `${grown >> 20} MiB more`);
 
   const revisions = new Map<string, number[]>();

@@ -1,12 +1,12 @@
-/** Tests the notices of progress that watches get from time to time. */
+/** Tests periodic watch progress notifications. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { bytes, startServed } from "./test/wire.ts";
 
-/** The id -1, which addresses every watch of the stream. */
+/** The ID -1, which addresses every watch on the stream. */
 const NO_WATCH = "ffffffffffffffff";
 
-void test("An idle watch with progress_notify is sent its progress after the interval, and other watches are not", async (context) => {
+void test("an idle watch with progress_notify gets progress after the interval, and other watches do not", async (context) => {
   const { client, engine } = await startServed(context, { watchProgressNotifyMs: 20 });
   const call = client.stream("etcdserverpb.Watch", "Watch");
   call.send({ create_request: { key: bytes("a"), watch_id: "1", progress_notify: true } });
@@ -26,7 +26,7 @@ void test("An idle watch with progress_notify is sent its progress after the int
   }
 });
 
-void test("A watch that resumes on a lagging member gets no progress below its start revision", async (context) => {
+void test("a watch that resumes on a lagging member gets no progress below its start revision", async (context) => {
   const { client, engine } = await startServed(context, { watchProgressNotifyMs: 20 });
   const START = 5;
   const call = client.stream("etcdserverpb.Watch", "Watch");
@@ -47,7 +47,7 @@ void test("A watch that resumes on a lagging member gets no progress below its s
   }
 });
 
-void test("Requested progress is neither below nor above the events of any watch of the stream", async (context) => {
+void test("requested progress is neither behind nor ahead of the events of any watch on the stream", async (context) => {
   const { client, engine } = await startServed(context, { watchProgressNotifyMs: 20 }, { timeoutMs: 60_000 });
   const keys = ["a", "b", "c", "idle"];
   const call = client.stream("etcdserverpb.Watch", "Watch");

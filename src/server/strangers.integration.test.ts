@@ -1,4 +1,4 @@
-/** Tests the bounds on connections without a login. */
+/** Tests the limits on unauthenticated connections. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { connect as connectHttp2 } from "node:http2";
@@ -11,7 +11,7 @@ import { bytes, WireClient } from "./test/wire.ts";
 
 const SOON = { timeout: 30_000 };
 
-test("Idle strangers cannot take the places of users, or keep a new user out", SOON, async (context) => {
+test("idle unauthenticated clients can neither displace users nor lock out a new one", SOON, async (context) => {
   const { address, engine } = await startWithUsers(context, { connectionsMax: 20 });
   const headers = ["token", await tokenOf(address, "ann")];
   const watch = new WireClient(context, address).stream("etcdserverpb.Watch", "Watch", { headers });
@@ -31,8 +31,8 @@ test("Idle strangers cannot take the places of users, or keep a new user out", S
   assert.equal((await engine.get("a/1"))?.version, 1);
 });
 
-test("A stranger is first asked to leave and later cut off, and a user stays", SOON, async (context) => {
-  // No request is ever answered, so that no client leaves by itself.
+test("an unauthenticated client is drained and later disconnected, while a user stays connected", SOON, async (context) => {
+  // Never respond, so that no client disconnects on its own.
   const rpc = new RpcServer({ onHttpRequest: ({ path, peer }) => path === "/user" && strangers.welcome(peer) });
   const options = { countMax: 10, isAuthEnabled: () => true, askToLeave: rpc.drain.bind(rpc) };
   const strangers: Strangers = new Strangers(options, { askedMs: 700, cutMs: 2_200, checkMs: 20 });

@@ -11,15 +11,15 @@ import type { Socket } from "node:net";
 import { FairShare, type Share } from "../host/fair-share.ts";
 import { callPeerOf, type CallPeer } from "../rpc/index.ts";
 
-/** How long a stranger may stay, from the beginning of its connection. */
+/** Deadlines for an unauthenticated connection, measured from when it was opened. */
 export interface StrangerTimes {
   readonly askedMs: number;
   readonly cutMs: number;
-  /** How often the times are checked. */
+  /** How often the deadlines are checked. */
   readonly checkMs: number;
 }
 
-/** An idle connection of HTTP/1.1 ends by itself between the two times. */
+/** An idle HTTP/1.1 connection times out between the two deadlines. */
 const TIMES: StrangerTimes = { askedMs: 60_000, cutMs: 150_000, checkMs: 5_000 };
 
 interface Stranger {
@@ -33,15 +33,15 @@ export interface StrangersOptions {
   readonly countMax: number;
   readonly onEvicted?: () => void;
   readonly isAuthEnabled: () => boolean;
-  /** Asks a client of HTTP/2 to use another connection. */
+  /** Asks an HTTP/2 client to move to a new connection. */
   readonly askToLeave: (socket: Socket) => void;
 }
 
-/** The strangers of one front end. */
+/** The unauthenticated connections of one server thread. */
 export class Strangers {
   readonly #options: StrangersOptions;
   readonly #times: StrangerTimes;
-  /** The oldest comes first. */
+  /** Oldest first. */
   readonly #strangers = new Map<CallPeer, Stranger>();
   readonly #budget: FairShare;
   #timer: NodeJS.Timeout | undefined;
@@ -56,7 +56,7 @@ export class Strangers {
     return this.#options.countMax;
   }
 
-  /** Notes a new connection. */
+  /** Tracks a new connection. */
   add(socket: Socket): void {
     if (!this.#options.isAuthEnabled()) return;
     const peer = callPeerOf(socket);
@@ -70,12 +70,12 @@ export class Strangers {
     share.grow(1);
   }
 
-  /** Notes that a valid user has made a call on the connection of this peer. */
+  /** Records that an authenticated user made a call on this peer's connection. */
   welcome(peer: CallPeer): void {
     if (this.#strangers.size > 0) this.#forget(peer);
   }
 
-  /** Tells whether the connection of this peer should end with its next answer. */
+  /** Returns whether this peer's connection should close after its next response. */
   isAskedToLeave(peer: CallPeer): boolean {
     return this.#strangers.get(peer)?.isAsked === true;
   }

@@ -28,7 +28,7 @@ async function refusal(directory: string): Promise<EngineError<"IN_USE">> {
   return error;
 }
 
-test("a second engine in the same process gets the directory only when the first has released it", async () => {
+test("a second engine in the same process gets the directory only after the first releases it", async () => {
   const directory = newDirectory();
   const lock = await lockDataDirectory(directory, random);
   assert.deepEqual((await refusal(directory)).details, { what: "dataDir", at: directory, pid: process.pid });
@@ -38,7 +38,7 @@ test("a second engine in the same process gets the directory only when the first
   assert.deepEqual(readdirSync(directory), []);
 });
 
-test("of many engines that lock a directory at once, exactly one gets it", async () => {
+test("exactly one of many engines that lock a directory concurrently gets it", async () => {
   for (let round = 0; round < 5; round++) {
     const directory = newDirectory();
     const outcomes = await Promise.allSettled(Array.from({ length: 6 }, () => lockDataDirectory(directory, random)));
@@ -49,7 +49,7 @@ test("of many engines that lock a directory at once, exactly one gets it", async
   }
 });
 
-test("the socket of a dead process does not keep others out", async () => {
+test("a dead process's socket does not keep the directory locked", async () => {
   const directory = newDirectory();
   const server = createServer();
   await new Promise<void>((resolve) => server.listen(`${directory}/lock-1.new`, resolve));
@@ -84,7 +84,7 @@ test("the error names the process that holds the directory, and killing that pro
   (await lockDataDirectory(directory, random)).release();
 });
 
-test("a holder that does not answer still holds the directory", async () => {
+test("an unresponsive holder still holds the directory", async () => {
   const directory = newDirectory();
   const sockets: { destroy(): void }[] = [];
   const server = createServer((socket) => sockets.push(socket));
@@ -96,7 +96,7 @@ test("a holder that does not answer still holds the directory", async () => {
 });
 
 test(
-  "a directory whose path is too long for a socket's address can be locked",
+  "a directory whose path is too long for a socket address can be locked",
   { skip: process.platform !== "linux" },
   async () => {
     const directory = newDirectory(`${"long".repeat(20)}/${"path".repeat(20)}`);
@@ -108,6 +108,6 @@ test(
   },
 );
 
-test("a missing directory gives DISK_FAILED", async () => {
+test("a missing directory fails with DISK_FAILED", async () => {
   await assert.rejects(lockDataDirectory(`${root}/nowhere`, random), { code: "DISK_FAILED" });
 });

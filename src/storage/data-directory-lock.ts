@@ -1,21 +1,19 @@
 /* oxlint-disable no-restricted-globals, no-restricted-imports -- as the disk thread, in which it runs */
 /**
- * Makes sure that only one engine uses a data directory. The lock is a Unix socket in the
- * directory, on which its owner listens. When the owner's process ends, the operating system closes
- * the socket, so that a dead process never holds a lock. Another process that finds the directory
- * locked can ask the owner for its process id. (A file with a process id would not work between
- * containers, and Node has no flock.) On Windows the lock is a named pipe, and the system allows
- * only one of each name.
+ * Ensures that only one engine uses a data directory. The lock is a Unix socket in the directory,
+ * on which its holder listens. The OS closes the socket when the process exits, so a dead process
+ * never holds the lock, and a contender can ask the holder for its PID. (A PID file would not work
+ * across containers, and Node.js has no flock.) On Windows the lock is a named pipe, whose name the
+ * OS keeps unique.
  *
- *   1. Each candidate listens on a socket with a random name. Only then it renames the socket to
+ *   1. Each candidate listens on a socket with a random name, and only then renames it to
  *      lock-<id>.sock.
- *   2. Then it looks for other sockets. Of two candidates, the one that does this later sees the
- *      other.
- *   3. If a socket refuses connections, its process is dead, and the candidate removes it. This is
- *      safe, because nobody ever listens on that name again.
- *   4. If the candidate sees a holder, or a candidate with a lower id, it gives up. If it sees a
- *      candidate with a higher id, it waits. That one will give up, or it did not see this
- *      candidate and becomes the holder.
+ *   2. It then looks for other sockets. Of two candidates, the later one to look sees the other.
+ *   3. A socket that refuses connections belongs to a dead process, and the candidate removes it.
+ *      This is safe because the name is never reused.
+ *   4. A candidate that sees a holder, or a candidate with a lower ID, aborts. If it sees a
+ *      candidate with a higher ID, it waits: that one will either abort or, having missed this
+ *      candidate, become the holder.
  */
 import { createHash } from "node:crypto";
 import { closeSync, constants, openSync, readdirSync, realpathSync, renameSync, unlinkSync } from "node:fs";
@@ -24,22 +22,19 @@ import { EngineError, invalidArgument } from "../errors.ts";
 import { randomId, type Random } from "../host/random.ts";
 
 export interface DataDirectoryLock {
-  /** Unlocks the directory. A second call does nothing. */
+  /** Unlocks the directory. Idempotent. */
   release(): void;
 }
 
-/** How long a holder may take to send its process id. */
+/** Timeout for a holder to send its PID. */
 const ANSWER_MS_MAX = 1000;
-/** How long a candidate waits for another one, and how often it checks the other. */
+/** How long a candidate waits for another, and how often it polls. */
 const CANDIDATE_MS_MAX = 3000;
 const CANDIDATE_POLL_MS = 10;
-/** How often a holder is checked while this process waits for the directory. */
+/** How often the holder is polled while waiting for the directory. */
 const HOLDER_POLL_MS = 100;
 const HOLDER_ANSWER_BYTES_MAX = 256;
-/**
- * The address of a socket (sun_path) has 108 bytes on Linux and 104 elsewhere. One of them is the
- * final zero.
- */
+/** A socket address (sun_path) holds 108 bytes on Linux and 104 elsewhere, including the terminating NUL. */
 const SOCKET_PATH_BYTES_MAX = 103;
 const NAME = /^lock-([0-9a-f]{16})\.sock$/;
 
@@ -49,9 +44,9 @@ interface Holder {
 }
 
 /**
- * Locks a directory, which must exist. If another engine has it, in this process or another, this
- * waits for up to `waitMs` milliseconds (default 0). Then it rejects with IN_USE. Rejects with
- * DISK_FAILED if the directory cannot be locked, and with INVALID_ARGUMENT if its path is too long.
+ * Locks an existing directory. If another engine holds it, in this or another process, waits up to
+ * `waitMs` milliseconds (default 0) and then rejects with IN_USE. Rejects with DISK_FAILED if the
+ * directory cannot be locked, and with INVALID_ARGUMENT if its path is too long.
  */
 export async function lockDataDirectory(directory: string, random: Random, waitMs = 0): Promise<DataDirectoryLock> {
   const until = performance.now() + waitMs;
@@ -148,8 +143,8 @@ function listen(server: Server, path: string): Promise<void> {
 }
 
 /**
- * Asks the process that listens on a socket for its state. If it sends nothing in time, or
- * nonsense, it is alive all the same, and counts as a holder.
+ * Queries the state of the process listening on a socket. One that times out or sends garbage is
+ * still alive, and counts as a holder.
  */
 function ask(path: string): Promise<Holder> {
   return new Promise((resolve) => {
@@ -189,8 +184,8 @@ interface SocketDirectory {
 }
 
 /**
- * Returns a directory's paths for sockets. If the path is too long for a socket's address, Linux
- * offers a short one through the descriptor of the directory.
+ * Resolves socket paths in a directory. On Linux, a path too long for a socket address is shortened
+ * by going through the directory's file descriptor.
  */
 function socketDirectory(directory: string, longestName: string): SocketDirectory {
   if (Buffer.byteLength(`${directory}/${longestName}`) <= SOCKET_PATH_BYTES_MAX) {
@@ -214,7 +209,7 @@ function removeSocket(path: string): void {
   try {
     unlinkSync(path);
   } catch {
-    // The socket is gone already, or the next candidate finds it dead and removes it.
+    // The socket is already gone, or the next candidate will find it dead and remove it.
   }
 }
 

@@ -1,4 +1,4 @@
-/** The file with the member's identity. Only the caller knows what its content means. */
+/** The member identity file. Its contents are opaque to storage. */
 import type { FileSystem } from "../host/file-system.ts";
 import { SMALL_FILE_HEADER_BYTES, loadSmallFile, saveSmallFile, type SmallFile } from "./small-file.ts";
 

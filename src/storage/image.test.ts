@@ -21,7 +21,7 @@ for (const [name, open] of [
   ["on a simulated disk", async () => (await openSim(newSim())).storage],
   ["in memory", async () => createMemoryStorage()],
 ] as const) {
-  test(`an image is read back as it was written, more than once, ${name}`, async () => {
+  test(`a snapshot can be read back repeatedly, ${name}`, async () => {
     for (const length of [0, 1, 256 * 1024, 700_001, 3_000_000]) {
       const storage = await filled(await open());
       await nameImage(storage, { index: 4, bytes: bytesOf(length) });
@@ -30,7 +30,7 @@ for (const [name, open] of [
     }
   });
 
-  test(`the log can be discarded up to the image that it names, and no further, ${name}`, async () => {
+  test(`the log can be discarded up to the snapshot that it references, and no further, ${name}`, async () => {
     const storage = await filled(await open(), 40);
     await nameImage(storage, { index: 30 });
     assert.equal(storage.firstIndex, 1);
@@ -45,7 +45,7 @@ for (const [name, open] of [
     await assert.rejects(storage.read({ from: storage.firstIndex - 1, through: 40, bytesMax: 1 }), { code: "INVALID_ARGUMENT" });
   });
 
-  test(`an image with resetLog drops the log, ${name}`, async () => {
+  test(`a snapshot with resetLog drops the log, ${name}`, async () => {
     const storage = await filled(await open());
     await storage.append({ vote: { term: 5, votedFor: "00000000000000cc" }, entries: [] });
     await nameImage(storage, { index: 100, term: 6, resetLog: true });
@@ -55,7 +55,7 @@ for (const [name, open] of [
     assert.deepEqual(plain(await readAll(storage)), plain([entry(101, 6)]));
   });
 
-  test(`an image that the log does not contain is refused without resetLog, ${name}`, async () => {
+  test(`a snapshot whose entry is not in the log is rejected without resetLog, ${name}`, async () => {
     const storage = await filled(await open());
     await assert.rejects(nameImage(storage, { index: 11 }), { code: "INVALID_ARGUMENT" });
     await assert.rejects(nameImage(storage, { index: 5, term: 2 }), { code: "INVALID_ARGUMENT" });
@@ -65,7 +65,7 @@ for (const [name, open] of [
     await storage.append({ vote: undefined, entries: [entry(11, 1)] });
   });
 
-  test(`a new member can begin with an image instead of a founding, ${name}`, async () => {
+  test(`a new member can start from a snapshot instead of a bootstrap, ${name}`, async () => {
     const storage = await open();
     await assert.rejects(storage.append({ vote: { term: 1, votedFor: undefined }, entries: [] }), { code: "INVALID_ARGUMENT" });
     await nameImage(storage, { index: 7, term: 3, resetLog: true });
@@ -75,12 +75,12 @@ for (const [name, open] of [
   });
 }
 
-test("only one store is kept: replaced, refused, abandoned and unfinished ones are removed", async () => {
+test("only one store is kept: replaced, rejected, abandoned and unfinished ones are removed", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem);
   await filled(storage);
   const stores = async (): Promise<number> => {
-    await storage.saveIdentity(new Uint8Array(1)); // The disk answers this after the removal, for which nobody waits.
+    await storage.saveIdentity(new Uint8Array(1)); // The disk completes this after the removal, which nothing awaits.
     return new Set(fileSystem.paths().flatMap((path) => /store-[0-9a-f]+/.exec(path) ?? [])).size;
   };
   await nameImage(storage, { index: 3 });
@@ -100,7 +100,7 @@ test("only one store is kept: replaced, refused, abandoned and unfinished ones a
   assert.ok((await readImage(again.storage))!.equals(new Uint8Array(100).fill(6)));
 });
 
-test("a damaged image is reported as CORRUPT when the storage opens", async () => {
+test("a corrupt snapshot is reported as CORRUPT when the storage opens", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem);
   await filled(storage);
@@ -112,7 +112,7 @@ test("a damaged image is reported as CORRUPT when the storage opens", async () =
     for (let sample = 0; sample < 30; sample++) {
       const copy = fileSystem.clone();
       const offset = sample < 15 ? sample : Math.floor((used * (sample - 15)) / 15);
-      // There are zeros between the groups, and nothing reads them.
+      // The zeros between groups are never read.
       if (sample >= 15 && fileSystem.contents(path)[offset] === 0) continue;
       copy.flipBit(path, offset, sample % 8);
       await assert.rejects(openSim(copy), { code: "CORRUPT" }, `${path}, byte ${offset}`);

@@ -1,10 +1,10 @@
 /**
- * An image is a whole state as a stream of bytes (Raft, section 7). It is stored in the pages of a
- * record store. There are images of a user's state machine, of a restored backup, and of key-value
- * data that are not kept as records. Each image is written to a new store, which replaces the one
- * before when the log names it.
+ * Snapshots stored as a byte stream of the whole state (Raft, section 7), in the pages of a record
+ * store. They are used for custom state machines, restored backups, and key-value data that is not
+ * kept as records. Each snapshot is written to a new store, which replaces the previous one once
+ * the log references it.
  *
- * A store of records has pages too. They hold the part of the state that is not in the records.
+ * A store that holds records also has pages, for the part of the state that is not in the records.
  */
 import type { SnapshotMeta } from "../core/raft/message.ts";
 import { numberKey, readNumberKey } from "./records/record-index.ts";
@@ -12,12 +12,12 @@ import { PartWriter, readRecords } from "./records/store-format.ts";
 import { corrupt } from "./storage-failure.ts";
 import type { StateStore, Storage } from "./storage.ts";
 
-/** The length of the slices in which streams are read and written. */
+/** Size of the slices in which streams are read and written. */
 export const SNAPSHOT_SLICE_BYTES: number = 256 * 1024;
-/** The tag in the keys of pages. The number of the page follows it. */
+/** The key tag of pages, followed by the page number. */
 export const PAGE_TAG = 112;
 
-/** Writes one image. Only one call may run at a time, but abandon() may be called at any time. */
+/** Writes one snapshot. Calls must not overlap, except that abandon() may be called at any time. */
 export class ImageWriter {
   readonly #storage: Pick<Storage, "createStore">;
   readonly #meta: SnapshotMeta;
@@ -31,24 +31,24 @@ export class ImageWriter {
     this.#meta = meta;
   }
 
-  /** The length of the stream so far. */
+  /** Bytes written so far. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  /** Adds the next piece of the stream. It may be as long as a slice. */
+  /** Appends the next chunk of the stream, up to one slice in size. */
   async write(bytes: Uint8Array): Promise<void> {
     if (bytes.byteLength === 0) return;
     this.#parts.put(numberKey(PAGE_TAG, this.#pages++, 0), bytes);
     this.#bytes += bytes.byteLength;
-    // Each of these parts is a batch of its own. That is safe: without a header the store holds no
-    // state yet.
+    // Each part is its own batch. This is safe because the store holds no state until it has a
+    // header.
     if (this.#parts.isFull) await (await this.#opened()).write(this.#parts.take(), { last: true });
   }
 
   /**
-   * Writes the whole stream of a source. It awaits `pause` after each slice, so that other work can
-   * go on. If `pause` rejects, the writing ends.
+   * Writes a source's whole stream, awaiting `pause` after each slice to let other work run. Aborts
+   * if `pause` rejects.
    */
   async writeAll(
     source: { read(bytesMax: number): Uint8Array | undefined | Promise<Uint8Array | undefined> },
@@ -60,20 +60,23 @@ export class ImageWriter {
       slice = await source.read(SNAPSHOT_SLICE_BYTES)
     ) {
       await this.write(slice);
-      // The slice may be empty, or it may only be added to a buffer. Then nothing else could run
-      // without this pause.
+      // The slice may be empty or merely buffered, in which case only this pause yields to other
+      // work.
       await pause();
     }
   }
 
-  /** Ends the image and makes recovery start from it. StateStore.name() explains `resetLog`. */
+  /**
+   * Finishes the snapshot and makes it the starting point of recovery. See StateStore.name() for
+   * `resetLog`.
+   */
   async commit(options: { readonly resetLog: boolean }): Promise<void> {
     const store = await this.#opened();
     await store.write(this.#parts.take(), { last: true, header: { meta: this.#meta, pageBytes: this.#bytes, isImage: true } });
     await store.name(options);
   }
 
-  /** Removes what was written. After commit() it does nothing. It never rejects. */
+  /** Removes what was written. A no-op after commit(). Never rejects. */
   async abandon(): Promise<void> {
     const store = await this.#store?.catch(() => undefined);
     await store?.abandon();
@@ -86,8 +89,8 @@ export class ImageWriter {
 }
 
 /**
- * Reads the pages of a store, in their order. Each page is a view, which is valid until the next
- * page is requested. Throws CORRUPT if a page is missing.
+ * Reads a store's pages in order. Each page is a view that is valid until the next one is
+ * requested. Throws CORRUPT if a page is missing.
  */
 export async function* readPages(store: Pick<StateStore, "file" | "header" | "read">): AsyncGenerator<Uint8Array, void> {
   const { file, header } = store;

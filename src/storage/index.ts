@@ -1,6 +1,6 @@
 /**
- * The public entry point `d-engine/storage`. It exports the interfaces of the log and of record
- * stores, their implementations, and the test suites that every implementation has to pass.
+ * The public entry point `d-engine/storage`: the log and record store interfaces, their
+ * implementations, and the conformance suites that every implementation must pass.
  */
 export { ENTRY_HEADER_BYTES, decodeEntry, entryPayload, sealEntry } from "../core/raft/entry.ts";
 export type { Entry, EntryKind } from "../core/raft/entry.ts";

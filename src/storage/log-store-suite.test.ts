@@ -36,7 +36,7 @@ for (const [store, open] of Object.entries(STORES)) {
   });
 }
 
-/** Makes a correct store with one fault planted in it. */
+/** Creates a mutant: a correct store with one bug. */
 function canary(plant: (store: Storage) => Partial<LogStore>): () => Promise<LogStore> {
   return async () => {
     const store = await founded(createMemoryStorage());

@@ -1,25 +1,25 @@
 /**
- * The cases that every LogStore has to pass. Any test runner can run them:
+ * The conformance suite for LogStore implementations. It works with any test runner:
  *
  *   for (const { name, run } of logStoreSuite(open)) test(name, run);
  *
- * Each case opens a store of its own and closes it.
+ * Each case opens and closes its own store.
  *
- * The cases cannot show that data survive a crash. A store needs crash tests of its own for that.
+ * The suite cannot show that data survives a crash. A store needs its own crash tests for that.
  */
 import { EngineError } from "../errors.ts";
 import { ENTRY_HEADER_BYTES, sealEntry, type Entry } from "../core/raft/entry.ts";
 import type { LogStore } from "./storage.ts";
 
-/** One case. It rejects if the store does something wrong. */
+/** A test case, which rejects if the store misbehaves. */
 export interface SuiteCase {
   readonly name: string;
   run(): Promise<void>;
 }
 
 /**
- * Makes the cases. `open` returns an empty store whose log begins at index 1. For a Storage, it
- * calls found() first, with index 0 and term 0.
+ * Creates the test cases. `open` must return an empty store whose log starts at index 1. For a
+ * Storage, it must first call found() with index 0 and term 0.
  */
 export function logStoreSuite(open: () => Promise<LogStore>): readonly SuiteCase[] {
   return CASES.map(({ name, check }) => ({
@@ -37,7 +37,7 @@ export function logStoreSuite(open: () => Promise<LogStore>): readonly SuiteCase
 
 const CASES: readonly { readonly name: string; check(store: LogStore): Promise<void> }[] = [
   {
-    name: "a new log is empty and begins at 1",
+    name: "a new log is empty and starts at index 1",
     check: async (store) => {
       same(store.firstIndex, 1, "firstIndex");
       same(store.lastIndex, 0, "lastIndex");
@@ -55,7 +55,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     },
   },
   {
-    name: "an empty write and a write of only a vote resolve, and change no entry",
+    name: "empty and vote-only writes resolve and leave entries unchanged",
     check: async (store) => {
       await store.append({ vote: undefined, entries: [] });
       await store.append({ vote: { term: 3, votedFor: undefined }, entries: [] });
@@ -66,7 +66,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     },
   },
   {
-    name: "writes that are made at once keep their order",
+    name: "concurrent writes keep their order",
     check: async (store) => {
       const entries = Array.from({ length: 300 }, (_, at) => entry(at + 1, 1 + Math.floor(at / 100), at % 37));
       const order: number[] = [];
@@ -81,7 +81,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     },
   },
   {
-    name: "a write with a gap is refused and changes nothing",
+    name: "a write with a gap is rejected and changes nothing",
     check: async (store) => {
       await store.append({ vote: undefined, entries: [entry(1, 1, 9)] });
       await refuses(store.append({ vote: undefined, entries: [entry(3, 1, 9)] }), "a write that leaves a gap");
@@ -91,7 +91,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     },
   },
   {
-    name: "a write with a lower term than the last entry is refused",
+    name: "a write with a lower term than the last entry is rejected",
     check: async (store) => {
       await store.append({ vote: undefined, entries: [entry(1, 5, 9)] });
       await refuses(store.append({ vote: undefined, entries: [entry(2, 4, 9)] }), "a write of a lower term");
@@ -114,7 +114,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     },
   },
   {
-    name: "entries that were replaced before they were on disk stay replaced",
+    name: "entries replaced before they were durable stay replaced",
     check: async (store) => {
       const writes = [
         [entry(1, 1, 8), entry(2, 1, 8), entry(3, 1, 8)],
@@ -156,7 +156,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     },
   },
   {
-    name: "a read outside the log is refused",
+    name: "a read outside the log is rejected",
     check: async (store) => {
       await store.append({ vote: undefined, entries: [entry(1, 1, 1), entry(2, 1, 1)] });
       await refuses(store.read({ from: 0, through: 1, bytesMax: 100 }), "a read before the first entry");
@@ -165,7 +165,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     },
   },
   {
-    name: "entries that were read do not change when the log changes",
+    name: "entries already read are unaffected by later writes",
     check: async (store) => {
       await store.append({ vote: undefined, entries: [entry(1, 1, 100), entry(2, 1, 100)] });
       const before = await store.read({ from: 1, through: 2, bytesMax: 10_000 });
@@ -177,7 +177,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     },
   },
   {
-    name: "entries that no snapshot includes are not discarded",
+    name: "entries not covered by a snapshot are not discarded",
     check: async (store) => {
       const entries = Array.from({ length: 50 }, (_, at) => entry(at + 1, 1, 200));
       await store.append({ vote: undefined, entries });
@@ -187,7 +187,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
     },
   },
   {
-    name: "a closed store refuses calls, and may be closed again",
+    name: "a closed store rejects calls, and close is idempotent",
     check: async (store) => {
       const write = store.append({ vote: undefined, entries: [entry(1, 1, 3)] });
       const closed = store.close();
@@ -200,7 +200,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
   },
 ];
 
-/** Makes an entry whose bytes differ from those of every other entry of the suite. */
+/** Creates an entry whose bytes are unique within the suite. */
 function entry(index: number, term: number, payloadBytes: number): Entry {
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payloadBytes);
   for (let at = ENTRY_HEADER_BYTES; at < record.byteLength; at++) record[at] = (index * 31 + term * 7 + at) & 0xff;

@@ -1,6 +1,6 @@
 /**
- * A member's storage in memory. It holds the log and images of the state, and loses them when it is
- * closed. It is for tests, and for nodes that may lose their data.
+ * In-memory member storage, for tests and for nodes that can afford to lose their data. The log and
+ * snapshots are lost on close.
  */
 import type { Entry } from "../core/raft/entry.ts";
 import type { SnapshotMeta } from "../core/raft/message.ts";
@@ -35,12 +35,12 @@ class MemoryStorage implements Storage {
     return this.#base === undefined ? 0 : this.#firstIndex + this.#entries.length - 1;
   }
 
-  /** The length of the entries after the state that was named last, in bytes. */
+  /** Size in bytes of the entries after the base. */
   get logBytes(): number {
     return this.#logBytes;
   }
 
-  /** Adds up the entries each time, because the node asks only when it has named a state. */
+  /** Recomputed on each call, because the node reads it only after advancing the base. */
   get oldLogBytes(): number {
     return this.#entries.reduce((bytes, { record }) => bytes + record.byteLength, 0) - this.#logBytes;
   }
@@ -164,8 +164,8 @@ class MemoryStorage implements Storage {
 }
 
 /**
- * A store in memory, for images only. An image is written once and in order, so read() returns the
- * parts as they were written.
+ * An in-memory store, for snapshots only. A snapshot is written once and in order, so read()
+ * returns the parts as they were written.
  */
 class MemoryStore implements StateStore {
   readonly file = "memory";
@@ -192,6 +192,6 @@ class MemoryStore implements StateStore {
   }
 
   async abandon(): Promise<void> {
-    // Nothing refers to this store any more, so its memory is freed.
+    // The store is no longer referenced, so it is garbage collected.
   }
 }

@@ -1,4 +1,4 @@
-/** Tests that a member takes the place of another one, whenever the process ends in between. */
+/** Tests that replacing one member's files with another's survives the process dying at any point. */
 import assert from "node:assert/strict";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -13,7 +13,7 @@ const root = mkdtempSync(join(tmpdir(), "d-engine-replacement-"));
 after(() => rmSync(root, { recursive: true }));
 const real = createNodeFileSystem({ sync: false });
 
-/** A member with one or more segments and a store. Each file holds the member's name. */
+/** Writes a member with one or more segments and a store. Each file contains the member's name. */
 function writeMember(directory: string, name: string, segments: readonly number[]): void {
   mkdirSync(directory, { recursive: true });
   saveIdentity(real, directory, Buffer.from(name));
@@ -23,7 +23,7 @@ function writeMember(directory: string, name: string, segments: readonly number[
   writeFileSync(join(store, "1"), name);
 }
 
-/** Everything that belongs to a member in the directory, as text. */
+/** Returns all member files in the directory, as text. */
 function membersIn(directory: string): readonly string[] {
   const found = [Buffer.from(loadIdentity(real, directory) ?? []).toString()];
   for (const name of readdirSync(directory)) {
@@ -33,7 +33,7 @@ function membersIn(directory: string): readonly string[] {
   return found;
 }
 
-test("the new member is complete in the end, and so is the old one, wherever the first attempt ends", () => {
+test("both the new and the old member end up complete, wherever the first attempt is interrupted", () => {
   let interrupted = 0;
   for (let changes = 0; ; changes++) {
     const directory = join(root, String(changes));
@@ -50,8 +50,8 @@ test("the new member is complete in the end, and so is the old one, wherever the
       const [identity, ...files] = membersIn(directory);
       if (identity === "old one")
         assert.deepEqual(files, ["log of old one", "log of old one", "log of old one", "store of old one"]);
-      // An opening compares the identity with the log. It would only take these files if both were
-      // new.
+      // Opening compares the identity with the log, so it would accept these files only if both
+      // were new.
       else assert.ok(!files.includes("log of new") || !files.some((file) => file.endsWith("old one")), files.join());
       replaceMember(real, replacement);
     }
@@ -69,7 +69,7 @@ test("the new member is complete in the end, and so is the old one, wherever the
   assert.ok(interrupted > 10, `${interrupted} places`);
 });
 
-test("a member that is set aside stays complete, wherever the first attempt ends", () => {
+test("a member that is set aside stays complete, wherever the first attempt is interrupted", () => {
   for (let changes = 0, isWhole = false; !isWhole; changes++) {
     const directory = join(root, `aside-${changes}`);
     writeMember(directory, "old one", [3, 4]);

@@ -1,15 +1,14 @@
 /**
- * Puts a new member into the data directory of an old one. The new member was written to a
- * directory inside of it. The files of the old one are moved to another directory there, and
- * nothing is deleted.
+ * Replaces the member in a data directory with a new one that was written to a subdirectory. The
+ * old member's files are moved to another subdirectory, and nothing is deleted.
  *
- *   data/identity, *.log, store-...        the old member; afterwards the new one
- *   data/NEXT/identity, *.log, store-...   the new member; afterwards there is no such directory
- *   data/KEPT/identity, *.log, store-...   afterwards the old member, complete
+ *   data/identity, *.log, store-...        the old member; afterward the new one
+ *   data/NEXT/identity, *.log, store-...   the new member; afterward this directory is gone
+ *   data/KEPT/identity, *.log, store-...   afterward the old member, complete
  *
- * The identity is replaced first, in one step. The new identity says that its log begins at a
- * certain entry, and the old log does not. So if a crash comes in between, an opening refuses the
- * directory, until the replacement is called again and does the rest.
+ * The identity is replaced first, atomically. The new identity specifies the entry at which its log
+ * starts, which the old log does not match. After a crash midway, the directory therefore fails to
+ * open until the replacement is run again and completes.
  */
 import type { FileSystem } from "../host/file-system.ts";
 import { IDENTITY_FILE, loadIdentity, saveIdentity } from "./identity-file.ts";
@@ -22,26 +21,26 @@ export interface Replacement {
   readonly directory: string;
   /** The directory with the new member, which is complete and closed. */
   readonly next: string;
-  /** The directory for the old member. It does not exist yet, or this replacement has made it. */
+  /** The directory for the old member. It either does not exist yet or was created by this replacement. */
   readonly kept: string;
 }
 
 const isSegment = (name: string): boolean => segmentNumber(name) !== undefined;
 const isStore = (name: string): boolean => STORE_NAME.test(name);
-/** The shutdown record leaves before its log, so that it is never compared with another one. */
+/** The shutdown record moves before its log, so that it is never compared with another log. */
 const precedesLog = (name: string): boolean => isStore(name) || name === SHUTDOWN_FILE.name;
 
 /**
- * The directory must be locked. After a crash, a second call with the same arguments does what is
- * left to do. Throws a FileError, and CORRUPT if an identity cannot be read.
+ * The directory must be locked. After a crash, a second call with the same arguments completes the
+ * replacement. Throws a FileError, or CORRUPT if an identity is unreadable.
  */
 export function replaceMember(fileSystem: FileSystem, { directory, next, kept }: Replacement): void {
   const hasLog = (path: string): boolean => fileSystem.list(path).some(isSegment);
   fileSystem.makeDirectory(kept);
   if (loadIdentity(fileSystem, kept) === undefined) copyIdentity(fileSystem, directory, kept);
   copyIdentity(fileSystem, next, directory);
-  // The new log moves as one file, and before its store. So the log that is in the directory is the
-  // old one for as long as `next` has another. The old log moves after its store.
+  // The new log is a single file and moves before its store, so as long as `next` has a log, the
+  // one in the directory is the old one. The old log moves after its store.
   if (hasLog(next) && hasLog(directory)) {
     move(fileSystem, directory, kept, precedesLog);
     move(fileSystem, directory, kept, isSegment);
@@ -53,9 +52,9 @@ export function replaceMember(fileSystem: FileSystem, { directory, next, kept }:
 }
 
 /**
- * Moves the files of a member to `kept`, a directory inside of its own, which then has only the new
- * identity. The directory itself stays, because it may be a volume that was mounted there. It must
- * be locked. The identity is replaced last, so that a second call does what a crash has left.
+ * Moves a member's files to the subdirectory `kept`, leaving only the new identity. The directory
+ * itself stays, because it may be a mount point, and must be locked. The identity is replaced last,
+ * so that a second call can finish after a crash.
  */
 export function setMemberAside(
   fileSystem: FileSystem,
@@ -69,8 +68,8 @@ export function setMemberAside(
 }
 
 /**
- * Like setMemberAside(), for files that are corrupt. Here the identity is replaced first, because
- * what a crash leaves of the log might open as the old member's, with entries missing.
+ * Like setMemberAside(), for corrupt files. Here the identity is replaced first, because a partly
+ * moved log might otherwise open as the old member's, with entries missing.
  */
 export function setCorruptMemberAside(
   fileSystem: FileSystem,

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { EngineError } from "../errors.ts";
 import { entry, meta, nameImage, newSim, openSim, plain, readAll } from "./test/fixture.ts";
 
-test("a failed sync ends the storage, and nothing is tried again", async () => {
+test("a failed sync fails the storage, and nothing is retried", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem, { background: false });
   await storage.found(meta());
@@ -23,7 +23,7 @@ test("a failed sync ends the storage, and nothing is tried again", async () => {
   await storage.close();
 });
 
-test("after a failed sync, a reopened storage writes cached data to the disk before it returns them", async () => {
+test("after a failed sync, a reopened storage persists cached data before returning it", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem, { background: false });
   await storage.found(meta());
@@ -31,7 +31,7 @@ test("after a failed sync, a reopened storage writes cached data to the disk bef
   fileSystem.fail({ operation: "dataSync", errno: "EIO" });
   await assert.rejects(storage.append({ vote: undefined, entries: [entry(2, 1)] }), { code: "DISK_FAILED" });
 
-  // After a power loss at this point the entry would be missing, because it never was on the disk.
+  // A power failure at this point would lose the entry, because it never reached the disk.
   const lost = fileSystem.durableCopy();
   assert.deepEqual(plain(await readAll((await openSim(lost, { background: false })).storage)), plain([entry(1, 1)]));
 
@@ -45,7 +45,7 @@ test("after a failed sync, a reopened storage writes cached data to the disk bef
 });
 
 for (const operation of ["create", "write", "dataSync"] as const) {
-  test(`if the disk is full, an image is given up and the log goes on: ${operation}`, async () => {
+  test(`on a full disk, a snapshot is abandoned and the log continues: ${operation}`, async () => {
     const fileSystem = newSim();
     const { storage } = await openSim(fileSystem, { background: false });
     await storage.found(meta());
@@ -70,7 +70,7 @@ for (const operation of ["create", "write", "dataSync"] as const) {
   });
 }
 
-test("opening rejects with DISK_FAILED if any kind of file call fails", async () => {
+test("opening rejects with DISK_FAILED if any kind of file operation fails", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem);
   await storage.found(meta());
@@ -83,7 +83,7 @@ test("opening rejects with DISK_FAILED if any kind of file call fails", async ()
   }
 });
 
-test("a damaged or cut identity file is CORRUPT", async () => {
+test("a corrupt or truncated identity file is CORRUPT", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem);
   await storage.saveIdentity(Buffer.from("who I am"));

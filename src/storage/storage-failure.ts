@@ -1,12 +1,12 @@
-/** Turns file errors and damaged files into the errors that callers see. */
+/** Maps file errors and corruption to the errors that callers see. */
 import { EngineError } from "../errors.ts";
 import { FEATURE_LEVEL } from "../core/levels.ts";
 import { FileError } from "../host/file-system.ts";
 import { VERSION } from "../version.ts";
 
 /**
- * Returns NO_SPACE if the device is full, or the owner's quota on it. Otherwise returns
- * DISK_FAILED. The failed write may be on the disk all the same, so `mayHaveApplied` is true.
+ * Returns NO_SPACE if the device is full or the owner's quota is exhausted, and DISK_FAILED
+ * otherwise. The failed write may still have reached the disk, so `mayHaveApplied` is true.
  */
 export function diskError(error: FileError, usedBytes: number): EngineError {
   if (error.errno === "ENOSPC" || error.errno === "EDQUOT") {
@@ -31,7 +31,7 @@ export function isNoSpace(error: unknown): error is FileError {
   return FileError.is(error) && (error.errno === "ENOSPC" || error.errno === "EDQUOT");
 }
 
-/** An incomplete write that recovery has dropped from the end of a file. It was never acknowledged. */
+/** A torn write that recovery dropped from the end of a file. It was never acknowledged. */
 export interface DiscardedTail {
   readonly of: "log" | "store";
   readonly path: string;
@@ -44,8 +44,8 @@ export function corrupt(at: { path: string; offset: number; expected: string; fo
 }
 
 /**
- * Returns the error for data of a feature level that this program does not know. `writtenBy` is the
- * version of the program that wrote them, if that is known.
+ * Returns the error for data at an unsupported feature level. `writtenBy` is the version that wrote
+ * it, if known.
  */
 export function newerFeatureLevel(
   data: string,

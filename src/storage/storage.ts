@@ -1,8 +1,8 @@
 /**
- * A member's disk as its node sees it: the log, the record store that the log names, and the
- * member's identity. The calls are asynchronous, because the disk thread makes the file calls. It
- * serves the log first. Only appendAtOnce() writes in the caller's thread. After a failure every
- * call rejects: see `failed`.
+ * A member's storage as seen by its node: the log, the record store that the log references, and
+ * the member's identity. Calls are asynchronous because the disk thread performs the I/O, giving
+ * priority to the log. Only appendAtOnce() writes in the caller's thread. After a failure every
+ * call rejects; see `failed`.
  */
 import type { CallTimes } from "../core/time-histogram.ts";
 import type { Entry } from "../core/raft/entry.ts";
@@ -11,13 +11,13 @@ import type { RecoveredLog, Vote } from "../core/raft/ready.ts";
 import type { EngineError } from "../errors.ts";
 import type { DiscardedTail } from "./storage-failure.ts";
 
-/** One write of the log. All of it becomes durable together. */
+/** One log write, all of which becomes durable together. */
 export interface LogWrite {
   readonly vote: Vote | undefined;
   /**
-   * The entries have consecutive indexes. If the log already has an entry with the first index, the
-   * write replaces that entry and all after it. For example, if the log ends at 7, a write of entry
-   * 5 removes the old entries 5, 6 and 7.
+   * Entries with consecutive indexes. If the log already has an entry at the first index, the write
+   * replaces it and all that follow. For example, if the log ends at 7, writing entry 5 removes the
+   * old entries 5, 6 and 7.
    */
   readonly entries: readonly Entry[];
 }
@@ -27,20 +27,20 @@ export interface LogStore {
   readonly firstIndex: number;
   readonly lastIndex: number;
   /**
-   * Resolves when this write and all writes before it are on disk (fdatasync). Writes that are made
-   * during a sync share the next one. Rejects with INVALID_ARGUMENT if the write would leave a gap,
-   * or if a term goes back.
+   * Resolves when this write and all earlier ones are durable (fdatasync). Writes issued during a
+   * sync share the next one (group commit). Rejects with INVALID_ARGUMENT if the write would leave
+   * a gap or a term would decrease.
    */
   append(write: LogWrite): Promise<void>;
   /**
-   * Returns the entries from `from` to `through`, both included. It returns fewer if they would
-   * exceed `bytesMax` bytes, but always at least one. Rejects with INVALID_ARGUMENT if the range is
-   * not in the log.
+   * Returns the entries from `from` to `through`, inclusive. Returns fewer if they would exceed
+   * `bytesMax` bytes, but always at least one. Rejects with INVALID_ARGUMENT if the range is not in
+   * the log.
    */
   read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Promise<readonly Entry[]>;
   /**
-   * Removes entries up to and including `through`. Some of them may stay, because files are removed
-   * as a whole. Entries after the state that the log names always stay.
+   * Removes entries up to and including `through`. Some may remain, because only whole files are
+   * removed. Entries after the state that the log references are never removed.
    */
   discard(through: number): Promise<void>;
   close(): Promise<void>;
@@ -50,60 +50,51 @@ export interface LogStore {
 export interface StoreHeader {
   /** The last entry that the state includes, with its term, configuration and clock. */
   readonly meta: SnapshotMeta;
-  /** The length of all pages together, in bytes (image.ts). */
+  /** Total size of the pages, in bytes (image.ts). */
   readonly pageBytes: number;
   /**
-   * It is true if the pages hold the whole state, as a stream. It is false if the store holds
-   * records, and the pages hold only the rest of the state.
+   * True if the pages hold the whole state as a snapshot stream. False if the store holds records,
+   * and the pages hold only the rest of the state.
    */
   readonly isImage: boolean;
 }
 
-/**
- * A record store of this member, as the node writes and reads it. records/record-store.ts says what
- * a record store is.
- */
+/** One of this member's record stores, as seen by the node. See records/record-store.ts. */
 export interface StateStore {
-  /** The name that the log uses for this store. */
+  /** The name by which the log references this store. */
   readonly file: string;
-  /** The header of the last complete batch that had one. It is undefined before the first. */
+  /** The header of the last complete batch that had one, or undefined before the first. */
   readonly header: StoreHeader | undefined;
   /**
    * Writes one part of a batch (records/store-format.ts). The batch takes effect when its last part
-   * is written. The last part may come with a `header`, which describes the state that the store
-   * holds from then on. The caller must not use the bytes of `part` until the promise settles.
-   * Everything in a batch must already be synced in the log, because the store must never be ahead
-   * of the log.
+   * is written. The last part may carry a `header` that describes the store's state from then on.
+   * The caller must not touch `part` until the promise settles. Everything in a batch must already
+   * be synced in the log, because the store must never be ahead of the log.
    */
   write(part: Uint8Array, batch: { readonly last: boolean; readonly header?: StoreHeader }): Promise<void>;
   /**
-   * Makes recovery start from this store. All batches so far are synced first. Then the log gets a
-   * record that names the store and the state in it, and the store that was named before is
-   * removed.
+   * Makes this store the starting point of recovery. Syncs all batches so far, appends a log record
+   * that references the store and its state, and then removes the previously referenced store.
    *
-   * With `resetLog` the whole log is dropped. This is for a state from the leader that the log does
-   * not contain. Without it, the log must hold the last entry that the state includes. Otherwise
-   * this rejects with INVALID_ARGUMENT.
+   * `resetLog` drops the whole log, for a state from the leader that the log does not contain.
+   * Without it, the log must contain the state's last included entry, or this rejects with
+   * INVALID_ARGUMENT.
    */
   name(options: { readonly resetLog: boolean }): Promise<void>;
   /**
-   * Reads the records with keys from `start` up to, but not including, `end`, in the order of their
-   * keys. Each call of the returned function gives the next part, and undefined at the end. The
-   * records are shown as they were at its first call. `done` is an earlier part that the caller no
-   * longer uses. Its memory is used for a later part.
+   * Reads the records from `start` (inclusive) to `end` (exclusive) in key order, as of the first
+   * call to the returned function. Each call returns the next part, or undefined at the end. `done`
+   * is an earlier part that the caller has finished with, whose memory is reused.
    */
   read(range: { readonly start: Uint8Array; readonly end: Uint8Array }): (done?: Uint8Array) => Promise<Uint8Array | undefined>;
-  /** Removes a store that was never named. After name() it does nothing. */
+  /** Removes a store that the log never referenced. A no-op after name(). */
   abandon(): Promise<void>;
 }
 
 export interface Recovered {
-  /** The bytes that saveIdentity() saved. It is undefined in a new directory. */
+  /** The bytes saved by saveIdentity(), or undefined in a new directory. */
   readonly identity: Uint8Array | undefined;
-  /**
-   * The log as it was found. It is undefined if neither found() nor StateStore.name() has begun
-   * one.
-   */
+  /** The recovered log, or undefined if neither found() nor StateStore.name() has started one. */
   readonly log: RecoveredLog | undefined;
   readonly discarded?: readonly DiscardedTail[];
 }
@@ -111,73 +102,71 @@ export interface Recovered {
 export interface Storage extends LogStore {
   readonly recovered: Recovered;
   /**
-   * Writes and syncs entries before it returns, if they are short and the disk is quick and idle
-   * (log/lent-tail.ts). The caller's thread is blocked meanwhile. Returns false if the entries are
-   * not durable. Then the caller must pass the same entries to append() at once.
+   * Inline append: writes and syncs entries synchronously, blocking the caller's thread, if they
+   * are small and the disk is fast and idle (log/lent-tail.ts). Returns false if the entries are
+   * not durable, in which case the caller must immediately pass the same entries to append().
    */
   appendAtOnce?(entries: readonly Entry[]): boolean;
   /**
-   * The store that the log names. It is undefined if the log still begins with the empty state of
-   * its founding.
+   * The store that the log references, or undefined if the log still starts from the empty
+   * bootstrap state.
    */
   readonly store: StateStore | undefined;
-  /** Creates an empty store, which can take the place of the one that the log names now. */
+  /** Creates an empty store, which can replace the one that the log currently references. */
   createStore(): Promise<StateStore>;
   /**
-   * Begins the log of a new member, with an empty state at entry meta.lastIncludedIndex. The log is
+   * Bootstraps a new member's log, with an empty state at entry meta.lastIncludedIndex. The log is
    * durable when the promise resolves.
    *
-   * A log without entries and without a vote may be begun again. If it names a store, it keeps that
-   * store, which must then hold the state at entry meta.lastIncludedIndex. Rejects with
-   * INVALID_ARGUMENT if the log cannot be begun again.
+   * A log with no entries and no vote may be bootstrapped again. It keeps any store that it
+   * references, which must then hold the state at entry meta.lastIncludedIndex. Rejects with
+   * INVALID_ARGUMENT if the log cannot be bootstrapped again.
    */
   found(meta: SnapshotMeta): Promise<void>;
-  /** Replaces the identity as a whole. The new one is durable when the promise resolves. */
+  /** Replaces the identity atomically. The new one is durable when the promise resolves. */
   saveIdentity(bytes: Uint8Array): Promise<void>;
   /**
-   * Moves the files of a directory that was opened as corrupt into its subdirectory `name`, and saves
-   * a new identity. Until then such a storage rejects every other call. It is absent without a disk.
+   * Moves the files of a directory that was opened as corrupt into its subdirectory `name`, and
+   * saves a new identity. Until then, such a storage rejects every other call. Absent for storage
+   * without a disk.
    */
   setAside?(name: string, identity: Uint8Array): Promise<void>;
-  /**
-   * The length of the log after the state that it names, in bytes. The node uses this to decide
-   * when to name the next state.
-   */
+  /** Size in bytes of the log after its base. The node uses this to decide when to advance the base. */
   readonly logBytes: number;
-  /** The length of the rest of the log, in bytes. Only followers can need these entries. */
+  /** Size in bytes of the rest of the log. Only followers can need these entries. */
   readonly oldLogBytes: number;
   readonly diskBytes: number;
   /**
-   * How many syncs of the log and how many batches for the store there were since the storage was
-   * opened, and how long they took. It is undefined if there is no disk.
+   * Counts and latencies of log syncs and store batches since the storage was opened. Undefined
+   * without a disk.
    */
   readonly times?: { readonly sync: CallTimes; readonly commit: CallTimes };
-  /** How long the last fdatasync took, in milliseconds. */
+  /** Latency of the last fdatasync, in milliseconds. */
   readonly syncMs: number;
   /**
-   * It is true if the disk has no space. The log then uses space that it reserved for this case.
-   * `reserveBytes` of it are left, so the node should only write what it must. If a write does not
-   * fit there either, the storage fails.
+   * Whether the disk is full. The log then uses its reserved space, of which `reserveBytes` remain,
+   * so the node should write only what it must. If a write does not fit there either, the storage
+   * fails.
    */
   readonly full: boolean;
   readonly reserveBytes: number;
-  /** Sets the function that is called when `full` changes. It replaces the one before. */
+  /** Sets the listener for changes of `full`, replacing the previous one. */
   onFullChange(listener: () => void): void;
   /**
    * Tries to reserve one more slice of space on a full disk. Returns true if there was space and
-   * the caller should try again at once. `full` ends with the last slice.
+   * the caller should call again immediately. The last slice clears `full`.
    */
   makeRoom(): Promise<boolean>;
   /**
-   * Frees a quarter of `reserveBytes` on a full disk, so that the store has space for a batch. This
-   * happens only once until `full` ends. When the store has written what is in the log now,
-   * discard() can remove that from the log. Do not call makeRoom() before that, because it would
-   * take the space again.
+   * Releases a quarter of `reserveBytes` on a full disk, so that the store has space for a batch.
+   * This happens only once until `full` clears. Once the store has caught up with the current log,
+   * discard() can remove those entries. Do not call makeRoom() before then, because it would take
+   * the space back.
    */
   giveRoom(): Promise<void>;
   /**
-   * Resolves with DISK_FAILED, NO_SPACE or CORRUPT if a file call fails or a file is corrupt. After
-   * that every call rejects with the same error.
+   * Resolves with DISK_FAILED, NO_SPACE or CORRUPT if a file operation fails or a file is corrupt.
+   * Every later call rejects with the same error.
    */
   readonly failed: Promise<EngineError>;
 }

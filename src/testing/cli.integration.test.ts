@@ -10,7 +10,7 @@ function run(...words: readonly string[]): { readonly status: number | null; rea
   return spawnSync(process.execPath, [program, ...words], { encoding: "utf8", timeout: 60_000 });
 }
 
-test("--help prints the options and the profiles, and runs nothing", () => {
+test("--help prints the options and profiles, and runs nothing", () => {
   const { status, stdout, stderr } = run("--seeds", "1", "--help");
   assert.deepEqual([status, stderr], [0, ""]);
   assert.match(stdout, /^usage: npm run sim/);
@@ -18,7 +18,7 @@ test("--help prints the options and the profiles, and runs nothing", () => {
   assert.doesNotMatch(stdout, /seeds in/);
 });
 
-test("unknown options and invalid values are refused before a seed runs", () => {
+test("unknown options and invalid values are rejected before any seed runs", () => {
   for (const [words, message] of [
     [["--sedes", "5"], /'--sedes'/],
     [["5"], /'5'/],

@@ -1,7 +1,4 @@
-/**
- * The program behind `npm run sim`. It runs seeds of the simulator until one fails. USAGE lists its
- * options.
- */
+/** The CLI behind `npm run sim`. It runs simulator seeds until one fails. See USAGE for its options. */
 import { parseArgs } from "node:util";
 import { CheckFailure } from "./checkers/history.ts";
 import { PROFILES } from "./profiles.ts";
@@ -40,11 +37,11 @@ interface Arguments {
   readonly isMessageTraced: boolean;
 }
 
-/** One seed in this many runs twice, and must do the same both times. */
+/** One in this many seeds is run twice, to check determinism. */
 const TWICE_EVERY = 10;
 const REPORT_EVERY_MS = 10_000;
 
-/** Breaks the text into lines that end before column 100. */
+/** Wraps the text before column 100. */
 function wrapped(words: readonly string[]): string {
   const lines = [""];
   for (const word of words) {
@@ -54,10 +51,7 @@ function wrapped(words: readonly string[]): string {
   return lines.map((line) => line.trimEnd()).join(`\n${" ".repeat(17)}`);
 }
 
-/**
- * Returns undefined if the caller asks for help. Throws a TypeError or a RangeError with a message
- * for the caller.
- */
+/** Returns undefined if help was requested. Throws a TypeError or RangeError with a message for the user. */
 function parseArguments(words: readonly string[]): Arguments | undefined {
   const { values } = parseArgs({
     args: [...words],

@@ -1,4 +1,4 @@
-/** Damages the files of a member that is down. */
+/** Corrupts the files of a member that is down. */
 import { SECTOR_BYTES } from "../storage/log/log-format.ts";
 import { segmentNumber } from "../storage/log/segment.ts";
 import { DISK_DIRECTORY } from "./simulated/sim-disk.ts";
@@ -31,7 +31,7 @@ export function corruptFile(fileSystem: SimFileSystem, random: SimRandom, wasCle
   return `${damage} ${nameOf(path)} at ${offset}`;
 }
 
-/** A segment of the log is followed by zeros or recycled sectors. Its own sectors end with the same nonce. */
+/** A log segment is followed by zeros or recycled sectors. Its own sectors all end with the same nonce. */
 function writtenBytes(content: Uint8Array, isSegment: boolean): number {
   if (!isSegment || content.byteLength < SECTOR_BYTES) return content.byteLength;
   const view = new DataView(content.buffer, content.byteOffset, content.byteLength);

@@ -1,4 +1,4 @@
-/** Tests how a member with wrong data is found and repaired, in virtual time. */
+/** Tests detecting and repairing a diverged member, in virtual time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Engine } from "../client/engine.ts";
@@ -12,7 +12,7 @@ const CHECK_MS = 5_000;
 const CORRUPT = { code: "UNAVAILABLE", details: { reason: "corrupt" } };
 
 class Checked {
-  // The observer would report the wrong data before the members do.
+  // The observer is off because it would report the divergence before the members do.
   readonly cluster: SimCluster = new SimCluster({
     seed: 1,
     nodes: 3,
@@ -21,7 +21,7 @@ class Checked {
     isObserved: false,
   });
 
-  /** Starts all members, and writes something. */
+  /** Starts all members and writes some data. */
   async begin(): Promise<void> {
     const { nodes } = this.cluster;
     for (const node of nodes) this.cluster.start(node);
@@ -41,7 +41,7 @@ class Checked {
     }
   }
 
-  /** Makes a call on a member while time goes on. */
+  /** Makes a call on a member while advancing time. */
   async on<T>(node: SimNode, call: (engine: Engine) => Promise<T>): Promise<T> {
     let outcome: { readonly value: T } | { readonly error: unknown } | undefined;
     node.process!.deliver(() => {
@@ -63,7 +63,7 @@ class Checked {
     return this.cluster.nodes.find((node) => node !== this.leader)!;
   }
 
-  /** Changes one bit of one value in the memory of a member. */
+  /** Flips one bit of one value in a member's memory. */
   damage(node: SimNode): void {
     const table: Table = this.cluster.inside(node)!.machine!.table;
     table.value(table.find(new TextEncoder().encode("k/7")))[0]! ^= 4;
@@ -74,7 +74,7 @@ class Checked {
   }
 }
 
-test("a member with wrong data is found, serves nothing from them, and is repaired on request", async () => {
+test("a diverged member is detected, serves none of its data, and is repaired on request", async () => {
   const checked = new Checked();
   await checked.begin();
   const { cluster, leader, follower } = checked;
@@ -98,7 +98,7 @@ test("a member with wrong data is found, serves nothing from them, and is repair
   assert.deepEqual(known(), [follower.engine!.memberId], "the others know it too");
   await checked.on(leader, (engine) => engine.put("k/8", "later"));
 
-  // A restart does not mend it.
+  // A restart does not fix it.
   cluster.crash(follower);
   cluster.start(follower);
   await checked.until(() => follower.engine?.state.kind === "corrupt");
@@ -115,7 +115,7 @@ test("a member with wrong data is found, serves nothing from them, and is repair
   await checked.on(other, (engine) => engine.cluster.repair(follower.engine!.memberId));
 });
 
-test("a leader with wrong data gives leadership away, and is repaired while others write", async () => {
+test("a diverged leader transfers leadership and is repaired while others write", async () => {
   const checked = new Checked();
   await checked.begin();
   const { cluster, leader: damaged } = checked;
@@ -143,7 +143,7 @@ test("a leader with wrong data gives leadership away, and is repaired while othe
   assert.equal(hashes.size, 1);
 });
 
-test("a watch of a member with wrong data waits, and goes on when the member is repaired", async () => {
+test("a watch on a diverged member waits, and continues once the member is repaired", async () => {
   const checked = new Checked();
   await checked.begin();
   const { follower, leader } = checked;
@@ -166,8 +166,8 @@ test("a watch of a member with wrong data waits, and goes on when the member is 
   assert.deepEqual(told, ["one", "two"]);
 });
 
-test("members that are repaired again and again, while others fail, lose nothing and keep every invariant", async () => {
-  // Their data are right. So the observer can go on comparing them.
+test("members that are repeatedly repaired while others fail lose nothing and uphold every invariant", async () => {
+  // Their data is actually correct, so the observer can keep comparing it.
   const { simulate, close } = await buildSimulator([
     {
       file: "node/members/data-check.ts",

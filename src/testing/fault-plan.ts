@@ -1,7 +1,7 @@
 /**
- * Plans the faults that a seed brings to its cluster. Each seed draws which kinds of faults there
- * are, and how often they come. A run in which everything fails at once finds little, because
- * little gets done between the faults. Many runs with a few kinds each find more.
+ * Derives a seed's fault plan (swarm testing). Each seed draws which kinds of faults occur, and how
+ * often. A run in which everything fails at once finds little, because it makes little progress
+ * between faults. Many runs with a few kinds each find more.
  */
 import type { SimRandom } from "./simulated/sim-random.ts";
 import type { LeasePromises } from "./checkers/lease-history.ts";
@@ -10,7 +10,7 @@ import type { RightsPlan } from "./workloads/rights-workload.ts";
 import type { TxnPlan } from "./workloads/txn-workload.ts";
 import type { WorkloadOptions } from "./workloads/workload.ts";
 
-/** Faults of the network that last for the whole run, in shares of frames. */
+/** Network faults that last for the whole run, as fractions of frames. */
 export interface NetworkPlan {
   readonly lossRate: number;
   readonly duplicateRate: number;
@@ -18,7 +18,7 @@ export interface NetworkPlan {
   readonly delayMaxMs: number;
 }
 
-/** Faults that begin and end. */
+/** Transient faults. */
 export const FAULT_KINDS = [
   "partition",
   "oneWay",
@@ -52,74 +52,71 @@ export type FaultKind = (typeof FAULT_KINDS)[number];
 
 export interface SwarmPlan {
   readonly nodes: number;
-  /** So many of the nodes join while there are faults. The others found the cluster. */
+  /** Number of nodes that join during the fault phase. The others bootstrap the cluster. */
   readonly joiners: number;
   /**
-   * A member whose disk is wiped joins again as a new one. Then a disk may be wiped whenever all
+   * A member whose disk is wiped rejoins as a new member, so a disk may be wiped whenever all
    * members are ready.
    */
   readonly replacesLostDisks: boolean;
-  /** Members are removed, and join again as new ones. It needs `replacesLostDisks`. */
+  /** Members are removed and rejoin as new members. Requires `replacesLostDisks`. */
   readonly removesMembers: boolean;
-  /** A voter that is gone for so long loses its vote. Undefined means the default of the product. */
+  /** A voter that is unreachable for this long loses its vote. Undefined means the product default. */
   readonly replaceAfterMs: number | undefined;
-  /** How often members compare their data. Undefined means the default of the product. */
+  /** How often members check for divergence. Undefined means the product default. */
   readonly dataCheckMs: number | undefined;
-  /** How long there are faults, in virtual time. */
+  /** Duration of the fault phase, in virtual time. */
   readonly faultsMs: number;
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   readonly clockDrift: number;
   readonly network: NetworkPlan;
-  /** How long a request of a disk can take while there are faults. */
+  /** Maximum latency of a disk request during the fault phase. */
   readonly diskMaxMs: number;
-  /** The kinds of faults that can happen, with their weights. */
+  /** The enabled kinds of faults, with their weights. */
   readonly faults: Partial<Record<FaultKind, number>>;
-  /** The average pause between two faults. */
+  /** Mean interval between faults. */
   readonly faultEveryMs: number;
-  /** The longest duration of a fault that ends. */
+  /** Maximum duration of a transient fault. */
   readonly faultMsMax: number;
-  /** Faults can begin before the cluster has been founded. */
+  /** Whether faults can start before the cluster has bootstrapped. */
   readonly isEarly: boolean;
   readonly segmentBytes: number;
   readonly snapshotLogBytesMin: number;
-  /** The record store of all members. */
+  /** The record store that all members use. */
   readonly store: "segments" | "memory";
   readonly historyRevisionsMax: number;
-  /** Younger history is kept, and this many revisions however old they are. */
+  /** History younger than this is retained, as is the minimum number of revisions regardless of age. */
   readonly historyMs: number;
   readonly historyRevisionsMin: number;
   /**
-   * A small quota makes members compact history early all the time, and refuse bursts of writes.
-   * Live data always fit.
+   * A small quota makes members constantly compact history early, and reject bursts of writes. Live
+   * data always fits.
    */
   readonly dataBytesMax: number;
-  /** How often voters become learners, or learners voters. */
+  /** How often voters are demoted or learners promoted. */
   readonly membershipEveryMs: number | undefined;
-  /** How often a member announces another address for clients, or leadership is moved. */
+  /** How often a member advertises a new client address, or leadership is transferred. */
   readonly operatorEveryMs: number | undefined;
   readonly workload: WorkloadOptions;
-  /** With a small credit, the node reads history for slow readers. */
+  /** With a small credit, the node serves slow readers from history. */
   readonly watchCreditBytes: number;
-  /** With a small number, watches get large transactions in several batches. */
+  /** A small value splits large transactions into several watch batches. */
   readonly watchPartEvents: number;
   readonly leases: LeasePlan;
   readonly leasePromises: LeasePromises;
-  /**
-   * Every call must be answered in time, unless the member's disk was full. None of the faults
-   * excuses a timeout.
-   */
+  /** Every call must complete in time, unless the member's disk was full. No fault excuses a timeout. */
   readonly isAnswered: boolean;
   readonly transactions: TxnPlan;
-  /** With a small number, commands and reads are done in parts, with other work in between. */
+  /** A small value splits commands and reads into parts, interleaved with other work. */
   readonly turnRecordsMax: number;
-  /** With small pages, scans are read in many pages. */
+  /** A small value splits scans into many pages. */
   readonly scanPageBytes: number;
-  /** Users get rights and lose them. Undefined means that there are no users. */
+  /** Grants and revokes users' permissions. Undefined means that there are no users. */
   readonly rights: RightsPlan | undefined;
 }
 
-/** Fixes some parts of the plan. Planted faults need that, and people who want a closer look. */
+/** Pins parts of the plan, for mutation tests and for targeted investigation. */
 export type SwarmProfile = Partial<SwarmPlan>;
 
 const WEIGHTS: Readonly<Record<FaultKind, number>> = {
@@ -151,14 +148,17 @@ const WEIGHTS: Readonly<Record<FaultKind, number>> = {
   fullMajority: 0.5,
 };
 
-/** So many of the seeds without a profile have users. The seeds of regressions.ts are not among them. */
+/**
+ * Fraction of the seeds without a profile that have users. The seeds in regressions.ts are not
+ * among them.
+ */
 const RIGHTS_SHARE = 0.25;
 
 export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
   const faults: Partial<Record<FaultKind, number>> = {};
   for (const kind of FAULT_KINDS) {
-    // Every kind is drawn in the same way. So a new kind does not change what is drawn for the
-    // others behind it.
+    // Every kind consumes the same draws, so adding one does not change what is drawn for the kinds
+    // after it.
     const isOn = random.chance(0.4);
     const weight = random.between(0.5, 2) * WEIGHTS[kind];
     if (isOn) faults[kind] = weight;
@@ -200,7 +200,7 @@ export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
     diskMaxMs: random.pick([0.5, 0.5, 0.5, 10]),
     leases: {
       holdersPerNode: random.below(3),
-      // A lease that is kept needs at least three heartbeats.
+      // A kept-alive lease needs at least three heartbeats.
       ttlMsMin: random.pick([300, 300, 1_000]),
       ttlMsMax: random.pick([1_000, 3_000]),
       keptShare: random.between(0.2, 0.8),
@@ -210,9 +210,9 @@ export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
     leasePromises: { lateMsMax: undefined, keptLive: false },
     isAnswered: false,
     watchCreditBytes: random.pick([256, 2_048, 256 << 10]),
-    // With the small quota the data are often full of history, which goes by itself. But it must
-    // have room for what clients keep for good. With 40,000, two runs of a thousand ended full of
-    // live data that nobody deleted.
+    // The small quota often fills with history, which is compacted automatically, but it must fit
+    // what clients keep permanently. With 40,000, two runs in a thousand ended up full of live data
+    // that was never deleted.
     dataBytesMax: random.pick([80_000, 1 << 30, 1 << 30]),
     store: random.chance(0.8) ? "segments" : "memory",
     historyMs: random.pick([500, 3_000, 3_600_000]),
@@ -242,13 +242,14 @@ export function drawPlan(random: SimRandom, profile?: SwarmProfile): SwarmPlan {
     removesMembers: false,
     replaceAfterMs: undefined,
     dataCheckMs: undefined,
-    // Users would change what each seed of a profile does, and planted bugs rely on those seeds.
+    // Users would change the behavior of a profile's seeds, which mutation tests rely on.
     rights:
       profile === undefined && random.split("users").fraction() > 1 - RIGHTS_SHARE
         ? { changeEveryMs: 400, thinkMs: 40, enablesAuth: random.chance(0.5), remoteShare: 0, watchEndsMsMax: undefined }
         : undefined,
   };
-  // Each client of transactions keeps about ten marks for good. With large values they need room of their own.
+  // Each transaction client keeps about ten marks permanently. With large values, they need extra
+  // quota.
   const marks = 10 * plan.nodes * plan.transactions.clientsPerNode;
   const markBytes = profile === undefined ? marks * plan.workload.bigShare * plan.workload.bigBytes : 0;
   return {

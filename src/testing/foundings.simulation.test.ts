@@ -1,7 +1,7 @@
 /**
- * Tests clusters that are founded while members lose power, disks and links. There is only one
- * founding in the end. The members that still have their disks serve, and a member that has lost
- * its part of the founding is refused.
+ * Tests bootstrapping while members lose power, disks and connections. Exactly one bootstrap takes
+ * effect: members that still have their disks serve, and a member that lost its part of the
+ * bootstrap is rejected.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -11,7 +11,7 @@ import { simulate, type FoundingSimulationOptions, type SimulateFounding } from 
 
 const SEEDS = 30;
 
-test("a cluster is founded only once, by the disks that are there, even if others are lost meanwhile", async (context) => {
+test("a cluster is bootstrapped only once, from the surviving disks, even if others are lost meanwhile", async (context) => {
   const sum = { wipes: 0, foundingsLost: 0, refused: 0, again: 0 };
   for (let seed = 1; seed <= SEEDS; seed++) {
     // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
@@ -25,20 +25,20 @@ test("a cluster is founded only once, by the disks that are there, even if other
   assert.ok(sum.wipes > SEEDS && sum.foundingsLost > 0 && sum.refused > 0 && sum.again > 0);
 });
 
-test("a founder that has lost power after it began its log founds the cluster again with the new disk of another member", async () => {
+test("a coordinator that loses power after starting its log bootstraps again with another member's new disk", async () => {
   let again = 0;
   for (let seed = 1; seed <= 10; seed++) {
     // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
     const { refused, rounds } = await simulate({ seed, isFounderCut: true });
-    // Perhaps the founder's disk had already recorded that the log counts. Then there was only one
-    // round, and the member with the new disk is refused.
+    // The coordinator's disk may already have recorded its log as final. In that case there was
+    // only one round, and the member with the new disk is rejected.
     assert.equal(refused, rounds === 1 ? 1 : 0);
     if (rounds > 1) again++;
   }
   assert.ok(again > 0);
 });
 
-test("a member that comes back with another disk while the founder begins its log is refused, and reports it", async () => {
+test("a member that returns with a different disk while the coordinator starts its log is rejected and reports it", async () => {
   const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [founder, wiped, other] = cluster.nodes as [SimNode, SimNode, SimNode];
   founder.disk.hangAt("found");
@@ -48,7 +48,8 @@ test("a member that comes back with another disk while the founder begins its lo
   cluster.crash(wiped);
   cluster.wipe(wiped);
   cluster.start(wiped);
-  // The member has links to both others. They have no record yet that would make them refuse it.
+  // The member is connected to both others, which have no record yet that would make them reject
+  // it.
   await cluster.scheduler.advance(1_000);
   assert.deepEqual([wiped.engine?.state.kind], ["starting"]);
   founder.disk.release();
@@ -61,14 +62,14 @@ test("a member that comes back with another disk while the founder begins its lo
   assert.ok(state?.kind === "failed" && state.error.code === "INCOMPATIBLE");
 });
 
-test("a list founds no cluster beside a disk of an old one, and a new one if all disks are empty, which refuses the old disk", async () => {
+test("a list bootstraps no cluster alongside an old cluster's disk, but with all disks empty it bootstraps one that rejects the old disk", async () => {
   for (let seed = 1; seed <= 8; seed++) {
-    // The checks while it runs are for a single cluster.
+    // The runtime checks assume a single cluster.
     const cluster = new SimCluster({ seed, nodes: 3, isObserved: false, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
     const { nodes, scheduler } = cluster;
     const random = cluster.random.split("old disk");
     const stateOf = ({ engine }: SimNode): string | undefined => engine?.state.kind;
-    /** Lets the members run while they lose power now and then. */
+    /** Runs the members with occasional power failures. */
     const run = async (): Promise<void> => {
       for (let time = 0; time < 10; time++) {
         const node = random.pick(nodes);
@@ -93,7 +94,7 @@ test("a list founds no cluster beside a disk of an old one, and a new one if all
     const others = nodes.filter((node) => node !== kept);
     const old = kept.disk.fileSystem.durableCopy();
     for (const node of others) wipe(node);
-    // The member that is left learns that it has no leader.
+    // The remaining member learns that it has no leader.
     // oxlint-disable-next-line no-await-in-loop -- the same
     await scheduler.advance(1_000);
     for (const node of others) cluster.start(node);
@@ -117,7 +118,7 @@ test("a list founds no cluster beside a disk of an old one, and a new one if all
   }
 });
 
-test("if all disks are lost one after the other, the members found a new cluster, although some had begun to join the old one", async () => {
+test("if all disks are lost in turn, the members bootstrap a new cluster even though some had started joining the old one", async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const engine = { electionTimeoutMs: 300, heartbeatMs: 30, ifWiped: "replace" } as const;
     const cluster = new SimCluster({ seed, nodes: 3, isObserved: false, engine });
@@ -130,7 +131,7 @@ test("if all disks are lost one after the other, the members found a new cluster
     cluster.crash(first!);
     cluster.wipe(first!);
     cluster.start(first!);
-    // The first one has heard that its disk was lost, and is not a member yet.
+    // The first has learned that its disk was lost, but is not a member yet.
     // oxlint-disable-next-line no-await-in-loop -- the same
     await scheduler.advance(5);
     for (const node of others) cluster.crash(node);
@@ -149,7 +150,7 @@ test("if all disks are lost one after the other, the members found a new cluster
 
 const REFUSAL = "the cluster knows you with another data directory";
 
-test("a member that waits for its cluster does not fail if strangers answer for one member and then for another", async () => {
+test("a member waiting for its cluster does not fail if impostors respond for one member and then another", async () => {
   const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [first, second, waiting] = cluster.nodes as [SimNode, SimNode, SimNode];
   cluster.start(waiting);
@@ -157,7 +158,7 @@ test("a member that waits for its cluster does not fail if strangers answer for 
     cluster.setStranger(absent, REFUSAL);
     await cluster.scheduler.advance(6_000);
     cluster.setStranger(absent, undefined);
-    // This is longer than a refusal counts.
+    // Longer than a rejection stays valid.
     await cluster.scheduler.advance(7_000);
     assert.equal(waiting.engine?.state.kind, "starting");
   }
@@ -167,7 +168,7 @@ test("a member that waits for its cluster does not fail if strangers answer for 
   for (const { engine } of cluster.nodes) assert.equal(engine?.state.kind, "ready");
 });
 
-test("a member that has a log does not fail even if strangers answer for all other members", async () => {
+test("a member with a log does not fail even if impostors respond for all other members", async () => {
   const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [first, second, left] = cluster.nodes as [SimNode, SimNode, SimNode];
   for (const node of cluster.nodes) cluster.start(node);
@@ -186,7 +187,7 @@ test("a member that has a log does not fail even if strangers answer for all oth
   for (const { engine } of cluster.nodes) assert.equal(engine?.state.kind, "ready");
 });
 
-test("a seed runs the same twice", async () => {
+test("a seed is deterministic", async () => {
   assert.deepEqual(await simulate({ seed: 14 }), await simulate({ seed: 14 }));
 });
 
@@ -197,7 +198,7 @@ const CANARIES: readonly {
   readonly seedsMax: number;
 }[] = [
   {
-    name: "a member keeps a log that it began before a crash, although there was another founding since",
+    name: "a member keeps a log that it started before a crash, despite a later bootstrap",
     edits: [
       {
         file: "node/members/recovery.ts",
@@ -209,7 +210,7 @@ const CANARIES: readonly {
     seedsMax: 2,
   },
   {
-    name: "the founder does not wait for the last disk",
+    name: "the coordinator does not wait for the last disk",
     edits: [
       {
         file: "node/members/founding.ts",
@@ -221,7 +222,7 @@ const CANARIES: readonly {
     seedsMax: 5,
   },
   {
-    name: "a founder with a new disk takes the id that an earlier one has drawn",
+    name: "a coordinator with a new disk reuses the ID that an earlier one generated",
     edits: [
       {
         file: "node/members/founding.ts",
@@ -235,7 +236,7 @@ const CANARIES: readonly {
 ];
 
 for (const { name, edits, options, seedsMax } of CANARIES) {
-  test(`the simulation of foundings finds the planted bug: ${name}`, async (context) => {
+  test(`the bootstrap simulation detects the mutant: ${name}`, async (context) => {
     const { simulate: spoiled, close } = await buildSimulator<SimulateFounding>(edits, "testing/test/founding-simulation.ts");
     try {
       for (let seed = 1; seed <= seedsMax; seed++) {

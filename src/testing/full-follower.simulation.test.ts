@@ -1,12 +1,13 @@
 /**
- * Tests a follower that needs a snapshot and has no space for it. The leader sends it one now and
- * then, and not at each heartbeat. The follower gets the snapshot when it has space.
+ * Tests a follower that needs a snapshot but has no space for it. The leader must retry
+ * occasionally rather than on every heartbeat, and the follower must get the snapshot once it has
+ * space.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 
-test("a follower whose disk has no space for a snapshot gets offers less and less often, and takes one when there is space", async () => {
+test("snapshot offers to a follower with a full disk back off, and it accepts one once there is space", async () => {
   const cluster = new SimCluster({
     seed: 7,
     nodes: 3,

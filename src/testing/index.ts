@@ -1,6 +1,6 @@
 /**
- * `d-engine/testing`, for users' own tests. It has a cluster in one thread with virtual time and
- * faults, and the suite that every record store must pass.
+ * `d-engine/testing`, for application tests: a single-threaded cluster with virtual time and fault
+ * injection, and the conformance suite for record stores.
  */
 export { createTestCluster } from "./test-cluster.ts";
 export { recordStoreSuite } from "../storage/records/record-store-suite.ts";

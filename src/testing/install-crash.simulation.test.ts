@@ -1,11 +1,11 @@
 /**
- * Tests a follower that loses power while it installs the leader's state, once at each file call of
- * the installation. After that it opens with the old state or with the new one, and catches up with
- * the leader.
+ * Tests a follower that loses power while installing the leader's state, once at each file
+ * operation of the installation. It must then open with either the old or the new state, and catch
+ * up with the leader.
  *
- * Meanwhile nobody may see a mixture of the two states. After every event, the follower's data are
- * compared with the model (invariants/replicas-equal.ts). The answers to its readers and the events
- * of a watch are compared too.
+ * A mixture of the two states must never be visible. After every event, the follower's data is
+ * compared with the model (invariants/replicas-equal.ts), as are its read results and a watch's
+ * events.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -14,7 +14,7 @@ import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 
 const SEED = 5;
 const ROUNDS = 12;
-/** The greatest number of crashes that the test tries. An installation has fewer file calls. */
+/** Maximum number of crash points to try. An installation has fewer file operations. */
 const OPERATIONS_MAX = 400;
 
 class Installation {
@@ -68,11 +68,11 @@ class Installation {
   }
 
   #fail(error: Error): void {
-    // A call gets CLOSED if its process has ended. That is not a failure.
+    // CLOSED is expected if the call's process has exited.
     if (!EngineError.is(error, "CLOSED")) this.#failure ??= error;
   }
 
-  /** Prepares a follower that needs entries which the log no longer has. A watch reads from it. */
+  /** Prepares a follower, with a watch on it, that needs entries the log no longer has. */
   async prepare(): Promise<void> {
     const { cluster } = this;
     for (const node of cluster.nodes) cluster.start(node);
@@ -94,8 +94,8 @@ class Installation {
   }
 
   /**
-   * Watches all keys. The events of each revision must be complete, and must come once and in
-   * order. Revisions may only be missing before a reset.
+   * Watches all keys. Each revision's events must be complete and arrive once and in order.
+   * Revisions may be missing only before a reset.
    */
   #watch(node: SimNode): void {
     const { model } = this.cluster.observer!;
@@ -113,7 +113,7 @@ class Installation {
     run().catch((error: Error) => this.#fail(error));
   }
 
-  /** Compares the data of the follower with the model at the same revision. */
+  /** Compares the follower's data with the model at the same revision. */
   read(): void {
     const { process, engine } = this.behind;
     const { model } = this.cluster.observer!;
@@ -164,7 +164,7 @@ async function crashAt(store: "segments" | "memory", operations: number): Promis
     if (turns++ % 5 === 0) installation.read();
     if (installation.isEqual) equalAt = Math.min(equalAt, cluster.scheduler.now);
     else if (turns % 40 === 0) installation.write();
-    // After the new state is in place, the rest of the old one is still being removed.
+    // The old state is still being removed after the new one is in place.
     return isLost || cluster.scheduler.now > equalAt + 200;
   });
   assert.ok(installation.answers > 0);
@@ -174,7 +174,7 @@ async function crashAt(store: "segments" | "memory", operations: number): Promis
     return "whole";
   }
   cluster.start(behind);
-  // This is the state right after the opening, before the leader has sent anything.
+  // The state right after opening, before the leader has sent anything.
   await installation.until(() => cluster.inside(behind)?.machine !== undefined);
   const opened = cluster.inside(behind)!.appliedIndex > before ? "new" : "old";
   await installation.finish();
@@ -182,7 +182,7 @@ async function crashAt(store: "segments" | "memory", operations: number): Promis
 }
 
 for (const store of ["segments", "memory"] as const) {
-  test(`a follower that loses power at any file call of an installation catches up, with the store ${store}`, async (context) => {
+  test(`a follower that loses power at any file operation of an installation catches up, with the store ${store}`, async (context) => {
     const opened: string[] = [];
     // oxlint-disable-next-line no-await-in-loop -- one crash after the other
     for (let at = 0; at < OPERATIONS_MAX && opened.at(-1) !== "whole"; at++) opened.push(await crashAt(store, at));
@@ -192,8 +192,8 @@ for (const store of ["segments", "memory"] as const) {
     );
     assert.equal(opened.at(-1), "whole");
     assert.ok(count("old") > 5 && count("new") > 0);
-    // Chance decides about the few file calls at which the log names the new state. After them, the
-    // follower always opens with the new state.
+    // The outcome is random for the few file operations during which the log references the new
+    // state. After those, the follower always opens with the new state.
     assert.ok(opened.lastIndexOf("old") - opened.indexOf("new") < 5, opened.join(" "));
   });
 }

@@ -8,7 +8,7 @@ import { decodeJoinAnswer, encodeJoinQuestion } from "../node/frames/join-frames
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 import { SimMachine, SimProcess } from "./simulated/sim-process.ts";
 
-test("a member that waits for its cluster logs every five seconds for whom it waits, until the cluster is founded", async () => {
+test("a member logs which peers it is waiting for every five seconds until the cluster is bootstrapped", async () => {
   const records: LogRecord[] = [];
   const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { log: (record) => records.push(record) } });
   const waits = (): readonly string[] =>
@@ -33,7 +33,7 @@ test("a member that waits for its cluster logs every five seconds for whom it wa
   assert.equal(waits().length, before);
 });
 
-/** Returns a function that asks to join and never connects. It resolves with the kind of answer. */
+/** Returns a function that requests to join but never connects. It resolves with the kind of response. */
 function openStranger({ scheduler, network }: SimCluster) {
   const stranger = new SimProcess(new SimMachine({ name: "gone", scheduler }));
   const nothing = (): void => {};
@@ -55,7 +55,7 @@ function openStranger({ scheduler, network }: SimCluster) {
   };
 }
 
-test("a late question of a node that is gone does not take the place of the one that came after it", async () => {
+test("a late request from a dead node does not displace its successor", async () => {
   const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { ifWiped: "replace" } });
   const { scheduler } = cluster;
   const [n1, n2, n3] = cluster.nodes as [SimNode, SimNode, SimNode];
@@ -65,7 +65,7 @@ test("a late question of a node that is gone does not take the place of the one 
   const members = (): readonly MemberRecord[] => cluster.inside(leader())!.raft!.configuration.members;
   const diskOf3 = (): readonly string[] => members().flatMap(({ name, incarnation }) => (name === "n3" ? [incarnation] : []));
 
-  // A node of the same name has asked to take the place of the first disk, and is gone since.
+  // A node with the same name requested to replace the first disk, and has since died.
   const ask = openStranger(cluster);
   const ids = { id: "00000000000000aa", incarnation: "00000000000000bb" };
   const record = { ...ids, name: "n3", peerAddress: "n3:7000", clientAddresses: [], promotable: true };
@@ -85,12 +85,12 @@ test("a late question of a node that is gone does not take the place of the one 
   assert.equal(await late(first), "lost");
   assert.equal(await late([]), "lost");
   assert.deepEqual(diskOf3(), second);
-  // The same question counts if it names the disk that the cluster knows.
+  // The same request is honored if it names the disk that the cluster knows.
   assert.equal(await late(second), "wait");
   assert.deepEqual(new Set(diskOf3()), new Set([...second, "00000000000000bb"]));
 });
 
-test("the address of a member that has just joined is taken, although the member does not answer yet", async () => {
+test("a newly joined member's address is taken even though the member does not respond yet", async () => {
   const cluster = new SimCluster({ seed: 1, nodes: 3 });
   const { scheduler } = cluster;
   for (const node of cluster.nodes) cluster.start(node);
@@ -108,7 +108,7 @@ test("the address of a member that has just joined is taken, although the member
 
 for (const joiners of [0, 2]) {
   const how = joiners === 0 ? "were founded with it" : "have joined it";
-  test(`if the majority of the disks is lost, all members of a cluster say so, and what to do, if they ${how}`, async () => {
+  test(`if a majority of disks is lost, all members report it and what to do, if they ${how}`, async () => {
     const told = new Map<string, string>();
     const cluster = new SimCluster({
       seed: 1,
@@ -141,7 +141,7 @@ for (const joiners of [0, 2]) {
   });
 }
 
-test("a learner that does not catch up is reported once, and after its removal it stays removed", async () => {
+test("a learner that does not catch up is reported once, and stays removed after its removal", async () => {
   const warnings: string[] = [];
   const log = ({ message, fields }: LogRecord): void => {
     if (message === "a learner does not catch up") warnings.push(String(fields["learner"]));
@@ -160,7 +160,7 @@ test("a learner that does not catch up is reported once, and after its removal i
   assert.ok((await done(voter.engine!.maintenance.status())).warnings.includes("the learner n2 does not catch up"));
 
   await done(voter.engine!.cluster.remove(memberId));
-  // The second time nobody is there who could tell it.
+  // The second time, no member is available to tell it.
   for (const stopped of [[learner, voter], []]) {
     cluster.start(learner);
     await scheduler.advance(10_000);

@@ -1,4 +1,4 @@
-/** These tests show how much log a member keeps, and that it makes no needless images. */
+/** Tests how much log a member retains, and that it takes no needless snapshots. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
@@ -31,7 +31,7 @@ class Scene {
     return this;
   }
 
-  /** Writes one entry after the other. Returns the most entries that the leader's log has held. */
+  /** Writes entries sequentially. Returns the peak number of entries in the leader's log. */
   async write(entries: number): Promise<number> {
     const { cluster, leader } = this;
     let most = 0;
@@ -48,13 +48,14 @@ class Scene {
 
 for (const store of ["segments", "memory"] as const) {
   for (const fault of ["full", "hung"] as const) {
-    test(`a follower whose disk is ${fault} does not make the leader's log grow without end, with the store ${store}`, async () => {
+    test(`a follower whose disk is ${fault} does not make the leader's log grow without bound, with the store ${store}`, async () => {
       const scene = await new Scene(store).start();
       const { cluster, leader, follower } = scene;
       if (fault === "full") follower.disk.fileSystem.limit(0);
       else follower.disk.hang();
       const bytes = (await scene.write(400)) * VALUE.length;
-      // A hung follower is offered snapshots. Each holds the log for ten election timeouts, which are 150 writes.
+      // A hung follower is offered snapshots, each of which retains the log for ten election
+      // timeouts, or 150 writes.
       const bytesMax = 4 * LIMIT_BYTES + (fault === "hung" ? 150 * VALUE.length : 0);
       assert.ok(bytes > LIMIT_BYTES && bytes < bytesMax, `the leader has kept ${bytes} bytes`);
       if (fault === "full") follower.disk.fileSystem.clearFaults();
@@ -65,7 +66,7 @@ for (const store of ["segments", "memory"] as const) {
   }
 }
 
-test("a member that cannot apply a long end of its log writes no image twice", async () => {
+test("a member that cannot apply a long log tail writes no snapshot twice", async () => {
   const { cluster, leader } = await new Scene("memory").start();
   const names = cluster.nodes.map(({ name }) => name);
   cluster.network.partition(names, [names.filter((name) => name !== leader.name), [leader.name]]);

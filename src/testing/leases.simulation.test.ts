@@ -5,9 +5,9 @@ import { CROWDED, FAILOVERS, RESTARTS } from "./profiles.ts";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 import { simulate } from "./simulation.ts";
 
-test("if a leader is lost each second for ten minutes, leases that are kept live on, and others end in time", async (context) => {
-  // A lease of 5 s may live longer by 100 ms for each failover in its life, and by the time without
-  // a leader at its end.
+test("with a leader lost every second for ten minutes, kept-alive leases survive and others expire on time", async (context) => {
+  // A 5 s lease may outlive its TTL by 100 ms per failover during its life, plus any leaderless
+  // time at its end.
   const { leasePromises } = FAILOVERS;
   assert.deepEqual(leasePromises, { lateMsMax: 1_000, keptLive: true });
   const result = await simulate({
@@ -21,7 +21,7 @@ test("if a leader is lost each second for ten minutes, leases that are kept live
   assert.ok(failovers > 400);
 });
 
-test("if a single member restarts each second, leases that nobody renews end in time, and no lease ends early", async () => {
+test("if a single member restarts every second, unrenewed leases expire on time and no lease expires early", async () => {
   assert.deepEqual(RESTARTS.leasePromises, { lateMsMax: 3_000, keptLive: false });
   let restarts = 0;
   for (let seed = 1; seed <= 10; seed++) {
@@ -32,7 +32,7 @@ test("if a single member restarts each second, leases that nobody renews end in 
   assert.ok(restarts > 100);
 });
 
-/** A single member. Each of its keys is named after its time to live in seconds. */
+/** A single member whose keys are named after their TTL in seconds. */
 class LoneMember {
   readonly cluster: SimCluster;
   readonly node: SimNode;
@@ -57,8 +57,8 @@ class LoneMember {
   }
 
   /**
-   * Ends the process with "kill" or cuts the power with "crash", and starts the member again after
-   * `downMs`. Returns the keys that are left.
+   * Kills the process ("kill") or cuts the power ("crash"), and restarts the member after `downMs`.
+   * Returns the remaining keys.
    */
   async restart(end: "kill" | "crash", downMs: number): Promise<readonly number[]> {
     this.cluster[end](this.node);
@@ -79,7 +79,7 @@ class LoneMember {
   }
 }
 
-test("a restarted member knows how much time has passed, even if its log no longer has the beginning of the term", async () => {
+test("a restarted member knows how much time has passed, even if its log no longer has the start of the term", async () => {
   const member = new LoneMember();
   const { cluster, node } = member;
   await member.start();
@@ -92,7 +92,7 @@ test("a restarted member knows how much time has passed, even if its log no long
   assert.deepEqual(await member.restart("kill", 30_000), [120]);
 });
 
-test("after a single member has lost power, its leases may end late, but not early", async () => {
+test("after a single member loses power, its leases may expire late but not early", async () => {
   const member = new LoneMember();
   const { scheduler } = member.cluster;
   await member.start();

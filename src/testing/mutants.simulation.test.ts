@@ -8,7 +8,7 @@ import { buildSchemata } from "./test/mutant-schemata.ts";
 const schemata = await buildSchemata(CANARIES.map(({ edits }) => edits));
 after(() => schemata.close());
 
-/** Returns the first seed that fails and its error, or undefined if none does. */
+/** Returns the first failing seed and its error, or undefined if none fails. */
 async function findingOf(simulate: Simulate, { profile, seedsMax, likelySeed = 1 }: Canary): Promise<string | undefined> {
   for (const seed of new Set([likelySeed, ...Array.from({ length: seedsMax }, (_, i) => i + 1)])) {
     try {
@@ -21,7 +21,7 @@ async function findingOf(simulate: Simulate, { profile, seedsMax, likelySeed = 1
 }
 
 for (const canary of CANARIES) {
-  test(`the simulator finds the planted bug: ${canary.name}`, async (context) => {
+  test(`the simulator detects the mutant: ${canary.name}`, async (context) => {
     const found = await schemata.with(canary.edits, (simulate) => findingOf(simulate, canary));
     assert.ok(found !== undefined, `not found in ${canary.seedsMax} seeds`);
     context.diagnostic(found);
@@ -33,7 +33,7 @@ test("after all mutants, the bundle without an active one runs exactly like the 
   assert.deepEqual(await schemata.with([], (simulate) => simulate({ seed: 6 })), await simulateShipped({ seed: 6 }));
 });
 
-test("a planted bug whose text is missing, or is there twice, makes the build fail", () => {
+test("a mutant whose target text is missing or duplicated fails the build", () => {
   assert.throws(() => replaceOnce("abc", { file: "f", find: "x", replace: "" }), /0 times/);
   assert.throws(() => replaceOnce("abab", { file: "f", find: "ab", replace: "" }), /2 times/);
 });

@@ -1,7 +1,7 @@
 /**
- * Breaks a cluster as its plan says. Faults begin at random times, last for a while and end. Some
- * faults destroy something for good: a disk is wiped, or a file is corrupted. Those only happen to a
- * minority of the members, because no consensus survives more.
+ * The nemesis: injects faults into a cluster according to its plan. Faults start at random times
+ * and end after a while. Permanent ones, such as a wiped disk or a corrupted file, hit only a
+ * minority of members, because no consensus protocol survives more.
  */
 import type { Engine } from "../client/engine.ts";
 import { EngineError } from "../errors.ts";
@@ -13,23 +13,23 @@ import { HEALTHY_LINK, type LinkFaults } from "./simulated/sim-network.ts";
 import type { SimRandom } from "./simulated/sim-random.ts";
 import type { FaultKind, SwarmPlan } from "./fault-plan.ts";
 
-/** How often it looks for nodes that have failed. */
+/** Interval between checks for failed nodes. */
 const LOOK_MS = 100;
-/** The most bytes that a full disk may still have free. */
+/** Maximum free bytes left on a "full" disk. */
 const FREE_BYTES_MAX = 100_000;
 
 export class Nemesis<E extends SimFront = Engine> {
-  /** How many times each kind of fault began. */
+  /** How many times each kind of fault was injected. */
   readonly counts: Partial<Record<FaultKind | "membership", number>> = {};
-  /** Members whose disk was wiped or damaged. What they say at the end is checked separately. */
+  /** Members whose disk was wiped or corrupted. Their final state is checked separately. */
   readonly wiped: Set<string> = new Set<string>();
   /**
-   * Members that were wiped when the others already had a cluster with them. They must never be
-   * members again.
+   * Members that were wiped after the others had formed a cluster with them. They must never be
+   * readmitted.
    */
   readonly mustBeRefused: Set<string> = new Set<string>();
   readonly corrupted: Set<string> = new Set<string>();
-  /** Members whose disk was full at the same time as those of a majority. */
+  /** Members that were part of a majority with simultaneously full disks. */
   readonly filled: Set<string> = new Set<string>();
   readonly #cluster: SimCluster<E>;
   readonly #plan: SwarmPlan;
@@ -37,7 +37,7 @@ export class Nemesis<E extends SimFront = Engine> {
   readonly #failuresSeenAt: number[] = [];
   #isOver = false;
   #hasStranger = false;
-  /** A member is shutting down, and its files are damaged next. */
+  /** A member is shutting down, and its files will be corrupted next. */
   #isCorrupting = false;
 
   constructor(cluster: SimCluster<E>, plan: SwarmPlan) {
@@ -46,7 +46,7 @@ export class Nemesis<E extends SimFront = Engine> {
     this.#random = cluster.random.split("nemesis");
   }
 
-  /** There are faults from now on. */
+  /** Starts injecting faults. */
   begin(): void {
     const { lossRate, duplicateRate, reorderRate, delayMaxMs } = this.#plan.network;
     this.#cluster.network.setFaults({ ...HEALTHY_LINK, lossRate, duplicateRate, reorderRate, reorderMs: 20, delayMaxMs });
@@ -56,7 +56,7 @@ export class Nemesis<E extends SimFront = Engine> {
     this.#lookAfter();
   }
 
-  /** There are no faults from now on. Everything starts again that can run. */
+  /** Stops injecting faults, and restarts everything that can run. */
   end(): void {
     this.#isOver = true;
     const { network, nodes } = this.#cluster;
@@ -72,8 +72,8 @@ export class Nemesis<E extends SimFront = Engine> {
   }
 
   /**
-   * Tells whether a member has failed by itself in that time, for example because its disk was
-   * full.
+   * Returns whether a member failed on its own during that interval, for example because its disk
+   * was full.
    */
   hasSeenFailure(from: number, through: number): boolean {
     return this.#failuresSeenAt.some((at) => at >= from && at <= through + LOOK_MS);
@@ -101,7 +101,7 @@ export class Nemesis<E extends SimFront = Engine> {
     });
   }
 
-  /** Restarts the process of a node whose disk has failed, as an operator would do. */
+  /** Restarts the process of a node whose disk has failed, as an operator would. */
   #lookAfter(): void {
     for (const node of this.#cluster.nodes) {
       const state = node.engine?.state;
@@ -111,8 +111,8 @@ export class Nemesis<E extends SimFront = Engine> {
       this.#failuresSeenAt.push(this.#cluster.scheduler.now);
       if (EngineError.is(node.openingError, "CORRUPT")) continue;
       if (!this.#isOver && this.#random.chance(0.8)) continue;
-      // The operator has cleared a full disk by then. A failed sync may have left data in the page
-      // cache that the disk does not have.
+      // By then the operator has freed up a full disk. A failed sync may have left data in the page
+      // cache that never reached the disk.
       node.disk.fileSystem.clearFaults();
       if (this.#random.chance(0.5)) this.#cluster.crash(node);
       else this.#cluster.kill(node);
@@ -143,7 +143,7 @@ export class Nemesis<E extends SimFront = Engine> {
     return this.#running().find((node) => node.engine?.isLeader() === true);
   }
 
-  /** Begins a fault. Returns false if that is not possible now. */
+  /** Injects a fault. Returns false if that is not possible now. */
   #begin(kind: FaultKind): boolean {
     const cluster = this.#cluster;
     const random = this.#random;
@@ -215,7 +215,7 @@ export class Nemesis<E extends SimFront = Engine> {
         node.disk.fileSystem.fail({ operation: "dataSync", errno: "EIO", after: random.below(5) });
         return true;
       case "fullDisk":
-        // The disk has room for its present files and a little more, or for nothing at all.
+        // Either the disk fits its current files and a little more, or it accepts nothing at all.
         if (random.chance(0.7)) node.disk.fileSystem.limit(random.below(FREE_BYTES_MAX));
         else
           node.disk.fileSystem.fail({
@@ -258,8 +258,8 @@ export class Nemesis<E extends SimFront = Engine> {
   }
 
   /**
-   * An old copy of a member's disk answers in its place. It knows the others with the disks that
-   * they had then. There is one such copy at a time.
+   * An old copy of a member's disk responds in its place, and knows the other members by the disks
+   * that they had back then. Only one such copy exists at a time.
    */
   #impersonate(node: SimNode<E>): boolean {
     if (this.#hasStranger) return false;
@@ -274,9 +274,7 @@ export class Nemesis<E extends SimFront = Engine> {
     return true;
   }
 
-  /**
-   * Does what a rolling restart of containers without volumes does: it goes on once all are ready.
-   */
+  /** Simulates a rolling restart of containers without volumes, which proceeds once all members are ready. */
   #loseDisk(node: SimNode<E>): boolean {
     const cluster = this.#cluster;
     if (!this.#isWhole) return false;
@@ -293,11 +291,11 @@ export class Nemesis<E extends SimFront = Engine> {
 
   #mayDamage(node: SimNode<E>, isWiped: boolean): boolean {
     const damaged = new Set([...this.wiped, ...this.corrupted, node.name]);
-    // The founding needs all members once. A member whose disk is replaced before it takes part
-    // with the new one.
+    // Bootstrap needs every member once. A member whose disk is replaced before then takes part
+    // with the new disk.
     const isFounded = this.#cluster.observer?.isFounded(this.#cluster.founders.length) === true;
     if (!isFounded && !isWiped) return false;
-    // If the membership changes, the voters change, and so does the meaning of a minority.
+    // Membership changes alter the voters, and with them what counts as a minority.
     return (
       this.#plan.membershipEveryMs === undefined &&
       this.#plan.joiners === 0 &&
@@ -327,8 +325,8 @@ export class Nemesis<E extends SimFront = Engine> {
   }
 
   /**
-   * Suspends or stops the leader alone, between the gathering of its input and its turn. Nobody
-   * tells it for a while what it has missed.
+   * Isolates the leader and suspends or pauses it between gathering its input and running its
+   * iteration. For a while, nothing informs it of what it missed.
    */
   #strand(node: SimNode<E>, sleeps: boolean): void {
     const cluster = this.#cluster;
@@ -343,8 +341,8 @@ export class Nemesis<E extends SimFront = Engine> {
   }
 
   /**
-   * Cuts a member off from the leader, so that it campaigns. Another member, which still hears the
-   * leader, restarts and then hears it no more. The leader's lease still counts on what that member
+   * Cuts a member off from the leader so that it campaigns. Another member, which still hears the
+   * leader, then restarts and is cut off too. The leader's lease still depends on what that member
    * has forgotten.
    */
   #forget(): boolean {
@@ -372,8 +370,8 @@ export class Nemesis<E extends SimFront = Engine> {
   }
 
   /**
-   * Hands leadership to a member that the leader does not hear, with a message that is late. So the
-   * leader goes on leading, and then the other one does.
+   * Transfers leadership, with a delayed message, to a member that the leader cannot hear. The old
+   * leader keeps leading, and then the other one does.
    */
   #handOverLate(): boolean {
     const { network, scheduler } = this.#cluster;
@@ -414,7 +412,7 @@ export class Nemesis<E extends SimFront = Engine> {
     );
   }
 
-  /** Stops a member, cleanly or not, and damages one of its files. */
+  /** Stops a member, cleanly or not, and corrupts one of its files. */
   #corrupt(node: SimNode<E>): boolean {
     const cluster = this.#cluster;
     const random = this.#random;
@@ -437,12 +435,12 @@ export class Nemesis<E extends SimFront = Engine> {
     const before = shutdownRecord();
     this.#isCorrupting = true;
     node.process!.onKill(() => (this.#isCorrupting = false));
-    // A disk that is full, slow or broken may keep the shutdown from being recorded.
+    // A full, slow or broken disk may prevent the shutdown from being recorded.
     this.#close(node, node.engine, () => damage(shutdownRecord() > before));
     return true;
   }
 
-  /** Makes some voters learners, and some learners voters. */
+  /** Demotes some voters and promotes some learners. */
   #changeMembers(): void {
     const leader = this.#leader();
     if (leader === undefined) return;

@@ -1,7 +1,4 @@
-/**
- * Tests how members exchange the addresses for their clients, and how leadership is moved, in
- * virtual time.
- */
+/** Tests client address propagation and leadership transfer, in virtual time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Engine } from "../client/engine.ts";
@@ -27,7 +24,7 @@ async function until(cluster: SimCluster, holds: () => boolean): Promise<void> {
   }
 }
 
-/** Returns the outcome of a promise while virtual time passes. */
+/** Advances virtual time until the promise settles, and returns its outcome. */
 async function outcomeOf(cluster: SimCluster, promise: Promise<void>): Promise<AnyEngineError | "done"> {
   let outcome: AnyEngineError | "done" | undefined;
   promise.then(
@@ -48,13 +45,13 @@ function leaderOf(nodes: Three): SimNode {
   return leader;
 }
 
-/** Returns the client addresses of all members that one engine knows, by name. */
+/** Returns every member's client addresses as one engine knows them, by name. */
 function known(engine: Engine): Readonly<Record<string, readonly string[]>> {
   const { members } = internalsOf(engine)!.status.members.value;
   return Object.fromEntries(members.map(({ name, clientAddresses }) => [name, clientAddresses]));
 }
 
-test("every member knows the client addresses of all members, which survive restarts", async () => {
+test("every member knows all members' client addresses, which survive restarts", async () => {
   const { cluster, nodes } = await threeMembers(1);
   for (const node of nodes) announce(node, [`http://${node.name}:2379`]);
   const all = { n1: ["http://n1:2379"], n2: ["http://n2:2379"], n3: ["http://n3:2379"] };
@@ -73,7 +70,7 @@ test("every member knows the client addresses of all members, which survive rest
   assert.equal(index(), before);
 });
 
-test("an announcement is not lost if the leader that has received it is lost", async () => {
+test("an announcement survives the loss of the leader that received it", async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const { cluster, nodes } = await threeMembers(seed);
     const leader = leaderOf(nodes);
@@ -92,7 +89,7 @@ test("an announcement is not lost if the leader that has received it is lost", a
   }
 });
 
-test("followers hear of it when the leader's client address changes", async () => {
+test("followers are notified when the leader's client address changes", async () => {
   const { cluster, nodes } = await threeMembers(2);
   const leader = leaderOf(nodes);
   const follower = nodes.find((node) => node !== leader)!;
@@ -122,7 +119,7 @@ test("followers hear of it when the leader's client address changes", async () =
   assert.ok(members[1]! > members[0]!, "the index rises with each change");
 });
 
-test("any member can move leadership to any voter, and writes go on", async () => {
+test("any member can transfer leadership to any voter, and writes continue", async () => {
   const { cluster, nodes } = await threeMembers(3);
   for (const from of nodes) {
     for (const to of nodes) {
@@ -140,7 +137,7 @@ test("any member can move leadership to any voter, and writes go on", async () =
   await until(cluster, () => nodes.some(({ engine, memberId }) => engine!.isLeader() && memberId !== before.memberId));
 });
 
-test("every member refuses to move leadership to a member that is unknown, a learner, silent or far behind", async () => {
+test("every member rejects a transfer to a member that is unknown, a learner, silent or far behind", async () => {
   const { cluster, nodes } = await threeMembers(4);
   const leader = leaderOf(nodes);
   const [away, asking] = nodes.filter((node) => node !== leader) as [SimNode, SimNode];
@@ -167,7 +164,7 @@ test("every member refuses to move leadership to a member that is unknown, a lea
     Array.from({ length: 2 }, () => `member ${away.memberId} does not answer`),
   );
 
-  // The member lacks these entries when it comes back, and its disk hangs when it writes them.
+  // The member lacks these entries when it returns, and its disk hangs while writing them.
   let written = 0;
   for (let i = 0; i < 1_500; i++) {
     void leader.engine!.put(`k${i}`, "v".repeat(100)).then(() => written++);
@@ -206,7 +203,7 @@ test("every member refuses to move leadership to a member that is unknown, a lea
   );
 });
 
-test("a move of leadership waits for a leader until its timeout, and an aborted one ends at once", async () => {
+test("a leadership transfer waits for a leader until its timeout, and an aborted one ends immediately", async () => {
   const { cluster, nodes } = await threeMembers(5);
   const leader = leaderOf(nodes);
   const [one, other] = nodes.filter((node) => node !== leader) as [SimNode, SimNode];
@@ -226,13 +223,13 @@ test("a move of leadership waits for a leader until its timeout, and an aborted 
   await assert.rejects(one.engine!.cluster.moveLeader("n1"), { code: "INVALID_ARGUMENT" });
 });
 
-test("a change of members waits for a leader, and the node does not run all that time", async () => {
+test("a membership change waits for a leader without the node spinning", async () => {
   const { cluster, nodes } = await threeMembers(6);
   const [one, other, third] = nodes;
   cluster.crash(other);
   cluster.crash(third);
   await until(cluster, () => one.engine!.leader() === undefined);
-  // A removal begins with a read, which waits for a majority.
+  // A removal starts with a read, which waits for a quorum.
   for (const what of ["remove", "repair"] as const) {
     const changed = one.engine!.cluster[what](other.memberId, { timeoutMs: what === "remove" ? 2_000 : 5_000 }).then(() => {});
     const outcome = await outcomeOf(cluster, changed);
@@ -241,7 +238,7 @@ test("a change of members waits for a leader, and the node does not run all that
   }
 });
 
-test("a node becomes the member that was added for its address, also if the leader is lost meanwhile", async () => {
+test("a node becomes the member added for its address, even if the leader is lost meanwhile", async () => {
   for (let seed = 1; seed <= 6; seed++) {
     const cluster = new SimCluster({ seed, nodes: 4, joiners: 1, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
     const [n1, n2, n3, joiner] = cluster.nodes as readonly [SimNode, SimNode, SimNode, SimNode];
@@ -267,7 +264,7 @@ test("a node becomes the member that was added for its address, also if the lead
   }
 });
 
-test("a member that still knows an earlier leader does not say that leadership has moved to it", async (t) => {
+test("a member with a stale view of the leader does not report a transfer to it as complete", async (t) => {
   const cluster = await createTestCluster({ seed: 1 });
   t.after(() => cluster.close());
   const first = await cluster.leader();
@@ -278,7 +275,7 @@ test("a member that still knows an earlier leader does not say that leadership h
   await assert.rejects(behind.cluster.moveLeader(first.memberId, { timeoutMs: 200 }), { code: "TIMEOUT" });
 });
 
-test("a single member has nobody to whom it could move leadership", async () => {
+test("a single member has no target for a leadership transfer", async () => {
   const cluster = new SimCluster({ seed: 1, nodes: 1 });
   const node = cluster.nodes[0]!;
   cluster.start(node);

@@ -1,7 +1,7 @@
 /**
- * The operator of the simulated cluster. Now and then it announces another address for the clients
- * of a member, or tells another member to lead. After everything has healed, every member must know
- * the address of every other. A move of leadership that has succeeded must really have happened.
+ * The simulated cluster's operator, which occasionally changes a member's advertised client address
+ * or transfers leadership. After healing, every member must know every other's address. A
+ * leadership transfer that reported success must really have happened.
  */
 import type { Engine } from "../client/engine.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
@@ -11,12 +11,11 @@ import type { SimCluster, SimNode } from "./simulated/sim-cluster.ts";
 import type { SimRandom } from "./simulated/sim-random.ts";
 
 const MOVE_TIMEOUT_MS = 3_000;
-/** The errors with which a move may end while there are faults. */
+/** Errors that a transfer may return during faults. */
 const EXPECTED: ReadonlySet<ErrorCode> = new Set<ErrorCode>(["REFUSED", "TIMEOUT", "CLOSED", "UNAVAILABLE", "OVERLOADED"]);
 
-/** Each simulation has one. */
 export class Operator {
-  /** Counts how often the operator has done each thing. */
+  /** How often each action was performed. */
   readonly counts: { announced: number; moved: number; notMoved: number } = { announced: 0, moved: 0, notMoved: 0 };
   readonly #cluster: SimCluster;
   readonly #random: SimRandom;
@@ -30,7 +29,7 @@ export class Operator {
     this.#onFinding = onFinding;
   }
 
-  /** Begins. `everyMs` is the average pause between two actions. */
+  /** Starts the operator. `everyMs` is the mean interval between actions. */
   begin(everyMs: number): void {
     const next = (): void => {
       this.#cluster.scheduler.after(-Math.log(1 - this.#random.fraction()) * everyMs, () => {
@@ -43,8 +42,8 @@ export class Operator {
   }
 
   /**
-   * Gives each member one last address and stops. Returns a function that tells whether every
-   * member knows all addresses.
+   * Gives each member a final address and stops. Returns a predicate for whether every member knows
+   * all addresses.
    */
   end(nodes: readonly SimNode[]): () => boolean {
     this.#isOver = true;
@@ -62,7 +61,7 @@ export class Operator {
       this.#announce(node, urls);
       return;
     }
-    // A node that has not opened yet has no id.
+    // A node that has not opened yet has no ID.
     const picked = this.#random.chance(0.7) ? this.#random.pick(this.#cluster.nodes).memberId : "";
     const to = picked === "" ? undefined : picked;
     const { engine } = node;

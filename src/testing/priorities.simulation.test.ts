@@ -1,9 +1,9 @@
-/** Tests which member leads if members have priorities, in virtual time. */
+/** Tests leader election with member priorities, in virtual time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 
-/** Starts a cluster whose members have these priorities. It counts how often the leader changes. */
+/** Starts a cluster with the given member priorities, and counts leader changes. */
 async function start(
   priorities: readonly number[],
 ): Promise<{ readonly cluster: SimCluster; leader(): string; terms(): number }> {
@@ -17,7 +17,7 @@ async function start(
   };
 }
 
-test("the voter with the highest priority leads, and again after it was away", async () => {
+test("the highest-priority voter leads, and regains leadership after an outage", async () => {
   const { cluster, leader, terms } = await start([1, 0, 5]);
   const n3 = cluster.node("n3");
   assert.equal(leader(), "n3");
@@ -34,7 +34,7 @@ test("the voter with the highest priority leads, and again after it was away", a
   assert.deepEqual([leader(), terms()], ["n3", before]);
 });
 
-test("leadership does not go to and fro if the voter with the highest priority cannot keep it", async () => {
+test("leadership does not flap if the highest-priority voter cannot keep it", async () => {
   const { cluster, leader, terms } = await start([0, 0, 5]);
   assert.equal(leader(), "n3");
   const n3: SimNode = cluster.node("n3");

@@ -7,7 +7,7 @@ import { simulate } from "./simulation.ts";
 const PROFILE_SEEDS = 2;
 
 for (const [name, profile] of Object.entries(PROFILES)) {
-  test(`the profile ${name}, which planted bugs use, finds nothing in the unchanged code`, async () => {
+  test(`the mutant profile ${name} finds nothing in the unchanged code`, async () => {
     for (let seed = 1; seed <= PROFILE_SEEDS; seed++) {
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       const result = await simulate({ seed, profile });

@@ -1,6 +1,6 @@
 /**
- * Named parts of plans. Each makes the simulation concentrate on something. A planted fault names
- * the profile that finds it soon.
+ * Named partial plans, each of which focuses the simulation on one area. Each mutant specifies the
+ * profile that catches it quickly.
  */
 import { STALE_MS_MAX } from "../client/auth/gate.ts";
 import type { LeasePlan } from "./workloads/lease-workload.ts";
@@ -74,21 +74,21 @@ const SHORT: SwarmProfile = {
   scanPageBytes: 256 << 10,
 };
 
-/** Leaders come and go. */
+/** Frequent leader changes. */
 export const ELECTIONS: SwarmProfile = {
   ...SHORT,
   network: { ...CALM, lossRate: 0.05, delayMaxMs: 20 },
   faults: { crashLeader: 2, crash: 1, isolateLeader: 3, partition: 2, pauseLeader: 1, slowDisk: 1 },
 };
 
-/** Disks are slow and lose power. */
+/** Slow disks and power loss. */
 export const DISKS: SwarmProfile = {
   ...SHORT,
   segmentBytes: 8 << 10,
   faults: { slowDisk: 3, crash: 2, crashLeader: 2, crashAll: 1, isolateLeader: 1 },
 };
 
-/** Record stores are written and named all the time, in small segments, and power is lost. */
+/** Record stores are constantly written, in small segments, and referenced by the log, under power loss. */
 export const STORES: SwarmProfile = {
   ...SHORT,
   store: "segments",
@@ -98,7 +98,7 @@ export const STORES: SwarmProfile = {
   faults: { slowDisk: 3, crash: 3, crashLeader: 2, crashAll: 2, isolateLeader: 2, kill: 1 },
 };
 
-/** Disks fill up and get room again, sometimes all at once. Meanwhile members crash. */
+/** Disks fill up and free up again, sometimes all at once, while members crash. */
 export const FULL_DISKS: SwarmProfile = {
   ...SHORT,
   faultsMs: 8_000,
@@ -109,8 +109,8 @@ export const FULL_DISKS: SwarmProfile = {
 };
 
 /**
- * The disks of a majority fill up, and the leader's does not. Nothing else happens, so every call
- * must be answered, even if only with NO_SPACE.
+ * The disks of a majority fill up, but not the leader's. There are no other faults, so every call
+ * must get a response, even if it is NO_SPACE.
  */
 export const FULL_MAJORITIES: SwarmProfile = {
   ...SHORT,
@@ -123,24 +123,21 @@ export const FULL_MAJORITIES: SwarmProfile = {
   isAnswered: true,
 };
 
-/** The network loses, repeats and reorders frames. */
+/** The network drops, duplicates and reorders frames. */
 export const LOSSY: SwarmProfile = {
   ...SHORT,
   network: { lossRate: 0.1, duplicateRate: 0.1, reorderRate: 0.2, delayMaxMs: 5 },
   faults: { reset: 1, oneWay: 1 },
 };
 
-/** Leader leases are held and lost, and reads are served from them. */
+/** Leader leases are held and lost while they serve reads. */
 export const LEASES: SwarmProfile = {
   ...SHORT,
   faults: { isolateLeader: 3, crash: 2, kill: 2, oneWay: 3, pauseLeader: 1, close: 1 },
   workload: { ...CROWDED, writeShare: 0.1, leaseReadShare: 0.8 },
 };
 
-/**
- * Clients grant, keep, renew, revoke and abandon leases, while leaders change and members are cut
- * off.
- */
+/** Clients grant, keep alive, renew, revoke and abandon leases, during leader changes and partitions. */
 export const HOLDERS: SwarmProfile = {
   ...SHORT,
   faultsMs: 8_000,
@@ -149,9 +146,7 @@ export const HOLDERS: SwarmProfile = {
   leases: { ...NO_LEASES, holdersPerNode: 4, ttlMsMax: 1_500 },
 };
 
-/**
- * Members are cut off and come back all the time. So they hear late of what was applied long ago.
- */
+/** Members are constantly partitioned and reconnected, so they learn late of what was applied long ago. */
 export const LATE_ANSWERS: SwarmProfile = {
   ...HOLDERS,
   faultsMs: 10_000,
@@ -162,8 +157,8 @@ export const LATE_ANSWERS: SwarmProfile = {
 };
 
 /**
- * A leader is lost each second, for a few hundred milliseconds, and nothing else happens. A lease
- * that nobody renews must end soon after a failover. One that is kept must not end.
+ * The only fault is losing the leader once a second, for a few hundred milliseconds. An unrenewed
+ * lease must expire soon after a failover, and a kept-alive lease must not expire.
  */
 export const FAILOVERS: SwarmProfile = {
   ...SHORT,
@@ -177,8 +172,8 @@ export const FAILOVERS: SwarmProfile = {
 };
 
 /**
- * A single member is restarted each second. A lease that nobody renews must still end in time, and
- * none may end early.
+ * A single member restarts once a second. An unrenewed lease must still expire on time, and none
+ * may expire early.
  */
 export const RESTARTS: SwarmProfile = {
   ...FAILOVERS,
@@ -188,7 +183,7 @@ export const RESTARTS: SwarmProfile = {
   leasePromises: { lateMsMax: 3_000, keptLive: false },
 };
 
-/** A single member writes its log in the node's thread, and loses its power or its process. */
+/** A single member uses inline appends, and loses power or its process. */
 export const ALONE: SwarmProfile = {
   ...STORES,
   nodes: 1,
@@ -199,10 +194,10 @@ export const ALONE: SwarmProfile = {
   workload: { ...CROWDED, clientsPerNode: 4, watchesPerNode: 1 },
 };
 
-/** A single member gains two others while there are faults, and then must ask them before it reads. */
+/** A single member gains two others during faults, and must then consult them before it reads. */
 const GROWING: SwarmProfile = { ...ALONE, nodes: 3, joiners: 2, faults: { isolateLeader: 3, pause: 1, crash: 1, kill: 1 } };
 
-/** A leader was stopped, and does not hear what it has missed. */
+/** A leader was paused and does not learn what it missed. */
 export const STRANDED: SwarmProfile = {
   ...SHORT,
   faultEveryMs: 400,
@@ -211,7 +206,7 @@ export const STRANDED: SwarmProfile = {
   workload: { ...CROWDED, clientsPerNode: 4, thinkMs: 15, writeShare: 0.2, leaseReadShare: 0.5 },
 };
 
-/** Many watches begin in the past and lag behind. Compactions and snapshots overtake them. */
+/** Many watches start in the past and lag behind, so that compactions and snapshots overtake them. */
 export const WATCHES: SwarmProfile = {
   ...SHORT,
   historyRevisionsMax: 100,
@@ -223,7 +218,7 @@ export const WATCHES: SwarmProfile = {
   workload: { ...CROWDED, writeShare: 0.8, ttlShare: 0.1, watchesPerNode: 6 },
 };
 
-/** Leases must outlive lost votes. There are few writes, so that no log is ahead of another. */
+/** Leases must outlive lost votes. Writes are rare, so that no log is ahead of another. */
 export const FORGETFUL: SwarmProfile = {
   ...SHORT,
   faultEveryMs: 1_500,
@@ -231,10 +226,10 @@ export const FORGETFUL: SwarmProfile = {
   workload: { ...CROWDED, writeShare: 0.0005, thinkMs: 20 },
 };
 
-/** Leadership is handed over, and the message for that is late. */
+/** Leadership transfers whose message is delayed. */
 export const HANDOVERS: SwarmProfile = { ...FORGETFUL, faults: { lateHandover: 1 } };
 
-/** Voters become learners, and voters again. */
+/** Voters are demoted to learners and promoted again. */
 export const MEMBERSHIP: SwarmProfile = {
   ...SHORT,
   nodes: 5,
@@ -243,16 +238,14 @@ export const MEMBERSHIP: SwarmProfile = {
   faults: { isolateLeader: 2, partition: 2, crashLeader: 1, slowDisk: 1 },
 };
 
-/**
- * Members change their addresses for clients, leadership is moved, and voters change, all the time.
- */
+/** Constant client address changes, leadership transfers and voter changes. */
 export const OPERATED: SwarmProfile = {
   ...MEMBERSHIP,
   operatorEveryMs: 60,
   faults: { isolateLeader: 2, partition: 1, crashLeader: 1, kill: 1 },
 };
 
-/** Nodes join, receive everything and become voters, while leaders change and members crash. */
+/** Nodes join, catch up and become voters, while leaders change and members crash. */
 export const JOINS: SwarmProfile = {
   ...SHORT,
   nodes: 5,
@@ -262,7 +255,7 @@ export const JOINS: SwarmProfile = {
   faults: { isolateLeader: 2, partition: 1, crashLeader: 1, crash: 2, kill: 2, pause: 1 },
 };
 
-/** Disks are lost, one after the other, and each member comes back as a new one. */
+/** Disks are lost one after another, and each member rejoins as a new one. */
 export const LOST_DISKS: SwarmProfile = {
   ...SHORT,
   replacesLostDisks: true,
@@ -279,7 +272,7 @@ export const CORRUPTIONS: SwarmProfile = {
   faults: { corruption: 8, isolateLeader: 1, crash: 1, crashAll: 0.3, slowDisk: 1 },
 };
 
-/** Members are removed, often the leader, and join again as new ones. */
+/** Members, often the leader, are removed and rejoin as new ones. */
 export const REMOVALS: SwarmProfile = {
   ...SHORT,
   replacesLostDisks: true,
@@ -290,9 +283,7 @@ export const REMOVALS: SwarmProfile = {
   faults: { isolateLeader: 2, partition: 2, oneWay: 1, pause: 1, slowDisk: 1 },
 };
 
-/**
- * Members are away for long enough to lose their votes, and get them back. Meanwhile others join.
- */
+/** Members stay away long enough to lose their votes and later regain them, while others join. */
 export const GONE_MEMBERS: SwarmProfile = {
   ...JOINS,
   replaceAfterMs: 400,
@@ -302,7 +293,7 @@ export const GONE_MEMBERS: SwarmProfile = {
   faults: { isolateLeader: 0.3, crash: 3, kill: 2, pause: 2 },
 };
 
-/** Members compare their data all the time, while snapshots and compactions change what they hold. */
+/** Members constantly check for divergence, while snapshots and compactions change what they hold. */
 export const DATA_CHECKS: SwarmProfile = {
   ...SHORT,
   dataCheckMs: 200,
@@ -312,10 +303,10 @@ export const DATA_CHECKS: SwarmProfile = {
   faults: { isolateLeader: 2, partition: 1, crash: 1, crashLeader: 1, kill: 2, pause: 1 },
 };
 
-/** There are only transactions. */
+/** Transactions only. */
 const QUIET: WorkloadOptions = { ...CROWDED, clientsPerNode: 0 };
 
-/** Transactions, transfers and reads of the past, while leaders change and power is lost. */
+/** Transactions, transfers and historical reads, under leader changes and power loss. */
 export const TRANSACTIONS: SwarmProfile = {
   ...SHORT,
   store: "segments",
@@ -329,13 +320,13 @@ export const TRANSACTIONS: SwarmProfile = {
   scanPageBytes: 200,
 };
 
-/** Clients add to two counters while leaders are lost. */
+/** Clients increment two counters while leaders fail. */
 export const INCREMENTS: SwarmProfile = {
   ...TRANSACTIONS,
   transactions: { ...NO_TRANSACTIONS, clientsPerNode: 3, watchesPerNode: 1, transferShare: 0, txnShare: 0, incrementShare: 0.6 },
 };
 
-/** Watches get transactions in several batches, while they lag and snapshots come. */
+/** Lagging watches receive transactions in several batches, while snapshots are installed. */
 export const PARTS: SwarmProfile = {
   ...TRANSACTIONS,
   historyRevisionsMax: 100,
@@ -346,7 +337,7 @@ export const PARTS: SwarmProfile = {
   transactions: { ...NO_TRANSACTIONS, clientsPerNode: 3, watchesPerNode: 6 },
 };
 
-/** The past is read, and it is compacted by hand, by age and by number all the time. */
+/** Historical reads under constant compaction: manual, by age and by revision count. */
 export const PASTS: SwarmProfile = {
   ...TRANSACTIONS,
   historyRevisionsMax: 300,
@@ -364,7 +355,7 @@ export const PASTS: SwarmProfile = {
   },
 };
 
-/** Members are cut off, and clients ask them for answers that are not too old. */
+/** Clients send bounded-staleness reads to partitioned members. */
 export const STALE: SwarmProfile = {
   ...TRANSACTIONS,
   faultMsMax: 1_500,
@@ -380,15 +371,18 @@ export const STALE: SwarmProfile = {
   },
 };
 
-/** Disks are lost, from the founding on. */
+/** Disks are lost, starting at bootstrap. */
 export const FOUNDINGS: SwarmProfile = { ...SHORT, isEarly: true, faults: { wipe: 2, crash: 1 } };
 
-/** A stranger answers at the address of a member that is down, and refuses the others. */
+/** An impostor responds at the address of a member that is down, and rejects the others. */
 export const STRANGERS: SwarmProfile = { ...SHORT, faults: { stranger: 2, isolateLeader: 1 } };
 
 const USERS: RightsPlan = { changeEveryMs: 150, thinkMs: 20, enablesAuth: true, remoteShare: 0.3, watchEndsMsMax: undefined };
 
-/** Users get rights and lose them, while members are cut off, stop, restart and get snapshots. */
+/**
+ * Permissions are granted and revoked while members are partitioned, pause, restart and install
+ * snapshots.
+ */
 export const RIGHTS: SwarmProfile = {
   ...SHORT,
   faultEveryMs: 400,
@@ -400,10 +394,10 @@ export const RIGHTS: SwarmProfile = {
   rights: USERS,
 };
 
-/** All members hear from a majority, so a watch must end within a second of its right. */
+/** All members can reach a quorum, so a watch must end within a second of losing its permission. */
 export const CALM_RIGHTS: SwarmProfile = { ...RIGHTS, faultsMs: 2_000, faults: {}, rights: { ...USERS, watchEndsMsMax: 1_000 } };
 
-/** Members are cut off for longer than they may serve users. Auth is off, which must not matter. */
+/** Members are partitioned for longer than they may serve users. Auth is disabled, which must not matter. */
 export const STALE_RIGHTS: SwarmProfile = {
   ...RIGHTS,
   faultsMs: 30_000,
@@ -413,7 +407,7 @@ export const STALE_RIGHTS: SwarmProfile = {
   faultMsMax: 60_000,
   faults: { isolateLeader: 1 },
   workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500 },
-  // A member asks for a majority once a second, and each question may take a second.
+  // A member checks with a quorum once a second, and each request may take a second.
   rights: { changeEveryMs: 1_000, thinkMs: 150, enablesAuth: false, remoteShare: 0, watchEndsMsMax: STALE_MS_MAX + 2_000 },
 };
 

@@ -1,6 +1,6 @@
 /**
- * Tests users' own state machines under faults. Each acknowledged command must count exactly once,
- * in spite of failovers, crashes and snapshots.
+ * Tests user state machines under faults. Each acknowledged command must be applied exactly once
+ * despite failovers, crashes and snapshots.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -12,7 +12,7 @@ import { simulate, type SimulateRaft } from "./test/raft-simulation.ts";
 const SEEDS = 6;
 const PROFILE_SEEDS = 2;
 
-/** Followers miss many entries, and logs are discarded soon. So there are many snapshots. */
+/** Forces many snapshots: followers miss many entries, and logs are discarded early. */
 const SNAPSHOTS: SwarmProfile = {
   ...DISKS,
   snapshotLogBytesMin: 2 << 10,
@@ -23,13 +23,13 @@ const SNAPSHOTS: SwarmProfile = {
 };
 
 for (let seed = 1; seed <= SEEDS; seed++) {
-  test(`each acknowledged command counts exactly once, and reads see all acknowledged commands: seed ${seed}`, async () => {
+  test(`each acknowledged command is applied exactly once, and reads see all acknowledged commands: seed ${seed}`, async () => {
     await simulate({ seed });
   });
 }
 
 for (const [name, profile] of Object.entries({ elections: ELECTIONS, disks: DISKS, lossy: LOSSY })) {
-  test(`under the profile ${name} each acknowledged command counts exactly once`, async () => {
+  test(`under the profile ${name}, each acknowledged command is applied exactly once`, async () => {
     for (let seed = 1; seed <= PROFILE_SEEDS; seed++) {
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       const { acknowledged } = await simulate({ seed, profile });
@@ -38,7 +38,7 @@ for (const [name, profile] of Object.entries({ elections: ELECTIONS, disks: DISK
   });
 }
 
-test("machines are restored from their own snapshots and from the leader's, and no command is lost or counted twice", async () => {
+test("state machines are restored from their own snapshots and the leader's, with no command lost or applied twice", async () => {
   let restored = 0;
   for (let seed = 1; seed <= 4; seed++) {
     // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
@@ -47,7 +47,7 @@ test("machines are restored from their own snapshots and from the leader's, and 
   assert.ok(restored > 10, `only ${restored} restorations`);
 });
 
-test("a seed runs the same twice", async () => {
+test("a seed is deterministic", async () => {
   assert.deepEqual(await simulate({ seed: 3 }), await simulate({ seed: 3 }));
 });
 
@@ -58,13 +58,13 @@ const CANARIES: readonly {
   readonly seedsMax: number;
 }[] = [
   {
-    name: "commands are applied while the machine is being restored",
+    name: "commands are applied while the state machine is being restored",
     edits: [{ file: "node/user-machine/user-state.ts", find: "return this.#restoring === undefined;", replace: "return true;" }],
     profile: SNAPSHOTS,
     seedsMax: 10,
   },
   {
-    name: "a machine that was restored from a snapshot applies the snapshot's last entry again",
+    name: "a restored state machine reapplies the snapshot's last entry",
     edits: [
       {
         file: "node/user-machine/user-state.ts",
@@ -76,7 +76,7 @@ const CANARIES: readonly {
     seedsMax: 10,
   },
   {
-    name: "a snapshot contains commands that were applied after it was begun",
+    name: "a snapshot contains commands applied after it started",
     edits: [
       {
         file: "node/user-machine/test/tally-machine.ts",
@@ -84,12 +84,12 @@ const CANARIES: readonly {
         replace: "const { texts } = this;",
       },
     ],
-    // The state must be so large that a snapshot takes several turns.
+    // The state must be large enough for a snapshot to take several iterations.
     profile: { ...SNAPSHOTS, workload: { ...SNAPSHOTS.workload!, bigShare: 0.9, bigBytes: 4_000 } },
     seedsMax: 5,
   },
   {
-    name: "a query is answered before the commands that it must see are applied",
+    name: "a query is served before the commands that it must see are applied",
     edits: [
       {
         file: "node/user-machine/user-state.ts",
@@ -103,7 +103,7 @@ const CANARIES: readonly {
 ];
 
 for (const { name, edits, profile, seedsMax } of CANARIES) {
-  test(`the simulation of users' machines finds the planted bug: ${name}`, async (context) => {
+  test(`the user state machine simulation detects the mutant: ${name}`, async (context) => {
     const { simulate: spoiled, close } = await buildSimulator<SimulateRaft>(edits, "testing/test/raft-simulation.ts");
     try {
       for (let seed = 1; seed <= seedsMax; seed++) {

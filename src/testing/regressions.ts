@@ -1,7 +1,7 @@
 /**
- * Seeds that once failed, with the fault that each has found. When the code changes, it draws other
- * random values, so a seed may no longer meet its old fault. The seeds still run. Each fault also
- * has a test of its own beside the code.
+ * Seeds that once failed, with the bug that each found. Code changes alter the random draws, so a
+ * seed may no longer reach its original bug, but it is still run. Each bug also has its own test
+ * next to the code.
  */
 import { FULL_MAJORITIES, MEMBERSHIP, STRANGERS } from "./profiles.ts";
 import type { SwarmProfile } from "./fault-plan.ts";

@@ -1,6 +1,6 @@
 /**
- * Removes members of the simulated cluster, one at a time, while the faults go on. A removed member
- * runs on for a while with its disk. Then its node begins with an empty disk, and joins again.
+ * Removes members from the simulated cluster, one at a time, during the fault phase. A removed
+ * member keeps running on its disk for a while, then restarts with an empty disk and rejoins.
  */
 import { EngineError, type ErrorCode } from "../errors.ts";
 import type { SimCluster, SimNode } from "./simulated/sim-cluster.ts";
@@ -9,16 +9,16 @@ import type { SimRandom } from "./simulated/sim-random.ts";
 
 const LOOK_MS = 100;
 const REMOVE_TIMEOUT_MS = 1_000;
-/** The errors with which a removal may end while there are faults. */
+/** Errors that a removal may return during faults. */
 const EXPECTED: ReadonlySet<ErrorCode> = new Set<ErrorCode>(["REFUSED", "TIMEOUT", "CLOSED", "UNAVAILABLE", "OVERLOADED"]);
 
 export class Removals {
-  /** How many members have learnt that they are removed. */
+  /** How many members have learned of their removal. */
   readonly counts: { removed: number } = { removed: 0 };
   readonly #cluster: SimCluster;
   readonly #random: SimRandom;
   readonly #onFinding: (error: unknown) => void;
-  /** The process that waits for the answer to a removal. */
+  /** The process that is waiting for a removal to complete. */
   #asker: SimProcess | undefined;
   #isOver = false;
 
@@ -28,7 +28,7 @@ export class Removals {
     this.#onFinding = onFinding;
   }
 
-  /** Tells whether no removal is under way, and every node knows all nodes as voters. */
+  /** Whether no removal is in flight and every node sees all nodes as voters. */
   get isWhole(): boolean {
     const { nodes } = this.#cluster;
     if (this.#asker !== undefined && nodes.some(({ process }) => process === this.#asker)) return false;
@@ -45,7 +45,7 @@ export class Removals {
     this.#cluster.scheduler.after(LOOK_MS, () => this.begin());
   }
 
-  /** Removes nobody from now on. Those that were removed still join again. */
+  /** Stops removing members. Those already removed still rejoin. */
   end(): void {
     this.#isOver = true;
   }
@@ -54,7 +54,7 @@ export class Removals {
     const { nodes } = this.#cluster;
     const leader = this.#random.chance(0.5) ? nodes.find(({ engine }) => engine?.isLeader() === true) : undefined;
     const victim = leader ?? this.#random.pick(nodes);
-    // The victim itself may ask, as a member does that leaves.
+    // The victim may make the request itself, like a member that leaves.
     const { engine, process } = this.#random.pick(nodes);
     if (engine === undefined || process === undefined) return;
     this.#asker = process;

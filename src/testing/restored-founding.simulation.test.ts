@@ -1,8 +1,7 @@
 /**
- * Tests backups under faults. A backup is made while its cluster has faults. Then new members
- * restore it and found a cluster, also under faults. The new cluster must begin with the data and
- * the history that the first cluster had at the backup's revision. They are compared with the model
- * of the first cluster.
+ * Tests backups under faults. A backup is taken from a cluster under faults, then new members
+ * restore it and bootstrap a cluster, also under faults. The new cluster must start with the data
+ * and history that the first cluster's model has at the backup's revision.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -14,7 +13,7 @@ import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 import { drawPlan } from "./fault-plan.ts";
 import { simulate, type Restored } from "./test/founding-simulation.ts";
 
-/** Makes a backup while there are faults. Returns it with the model of its cluster. */
+/** Takes a backup under faults, and returns it with its cluster's model. */
 async function backupOf(seed: number, store: "segments" | "memory"): Promise<Restored> {
   const plan = drawPlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), { ...ELECTIONS, store, faultEveryMs: 100 });
   const { electionTimeoutMs, heartbeatMs } = plan;
@@ -31,7 +30,7 @@ async function backupOf(seed: number, store: "segments" | "memory"): Promise<Res
   while (!nodes.every(({ engine }) => engine?.state.kind === "ready")) await scheduler.advance(10);
   let failure: Error | undefined;
   const ignored = (error: Error): void => {
-    // Faults may make these calls fail. The test does not need them all.
+    // Faults may fail these calls, and the test does not need all of them.
     if (!EngineError.is(error)) failure ??= error;
   };
   let writes = 0;
@@ -85,7 +84,7 @@ async function* pieces(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
 }
 
 for (const store of ["segments", "memory"] as const) {
-  test(`a new cluster begins with the data of a backup, even if it loses disks meanwhile, with the store ${store}`, async (context) => {
+  test(`a new cluster starts with a backup's data even if it loses disks meanwhile, with the store ${store}`, async (context) => {
     for (let seed = 1; seed <= 3; seed++) {
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       const restored = await backupOf(seed, store);

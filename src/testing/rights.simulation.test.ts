@@ -4,7 +4,7 @@ import { buildSimulator } from "./test/canary-bundle.ts";
 import { RIGHTS_CANARIES } from "./test/rights-canaries.ts";
 
 for (const { name, edits, profile, firstSeed = 1, seedsMax } of RIGHTS_CANARIES) {
-  test(`the simulator finds the planted bug: ${name}`, async (context) => {
+  test(`the simulator detects the mutant: ${name}`, async (context) => {
     const built = await buildSimulator(edits);
     context.after(() => built.close());
     let seed = firstSeed;

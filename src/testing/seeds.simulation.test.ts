@@ -6,12 +6,12 @@ import { simulate } from "./simulation.ts";
 const SEEDS = 12;
 
 for (let seed = 1; seed <= SEEDS; seed++) {
-  test(`seed ${seed} keeps every invariant, recovers, and has linearizable histories`, async () => {
+  test(`seed ${seed} upholds every invariant, recovers, and has linearizable histories`, async () => {
     await simulate({ seed });
   });
 }
 
-test("a seed runs the same twice", async () => {
+test("a seed is deterministic", async () => {
   const first = await simulate({ seed: 3 });
   const second = await simulate({ seed: 3 });
   assert.equal(first.traceHash, second.traceHash);

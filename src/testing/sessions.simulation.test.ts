@@ -1,6 +1,6 @@
 /**
- * Tests clients that have sessions and retry their calls under faults. Each acknowledged write must
- * be done exactly once, in spite of lost replies, failovers, crashes and snapshots.
+ * Tests session-based deduplication of retried calls under faults. Each acknowledged write must be
+ * applied exactly once despite lost replies, failovers, crashes and snapshots.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -10,7 +10,7 @@ import type { SwarmProfile } from "./fault-plan.ts";
 import { buildSimulator, type Edit } from "./test/canary-bundle.ts";
 import { simulate, type SimulateSessions } from "./test/session-simulation.ts";
 
-/** Followers miss many entries, and logs are discarded soon. So there are many snapshots. */
+/** Forces many snapshots: followers miss many entries, and logs are discarded early. */
 const SNAPSHOTS: SwarmProfile = {
   ...DISKS,
   snapshotLogBytesMin: 2 << 10,
@@ -30,7 +30,7 @@ for (const [name, profile] of Object.entries({ elections: ELECTIONS, lossy: LOSS
   });
 }
 
-test("a seed runs the same twice", async () => {
+test("a seed is deterministic", async () => {
   assert.deepEqual(await simulate({ seed: 3, profile: SNAPSHOTS }), await simulate({ seed: 3, profile: SNAPSHOTS }));
 });
 
@@ -38,12 +38,12 @@ const table = (find: string, replace: string): Edit => ({ file: "core/kv/state/s
 
 const CANARIES: readonly { readonly name: string; readonly edits: readonly Edit[]; readonly profile: SwarmProfile }[] = [
   {
-    name: "a repeated command is applied again",
+    name: "a retried command is applied again",
     edits: [table("return what[at] === 0 ? SESSION_APPLY : SESSION_ANSWERED;", "return SESSION_APPLY;")],
     profile: ELECTIONS,
   },
   {
-    name: "a snapshot does not contain the answers",
+    name: "a snapshot omits the cached responses",
     edits: [
       {
         file: "core/kv/snapshots/session-records.ts",
@@ -55,7 +55,7 @@ const CANARIES: readonly { readonly name: string; readonly edits: readonly Edit[
     profile: SNAPSHOTS,
   },
   {
-    name: "a late copy of an acknowledged command is applied again",
+    name: "a late duplicate of an acknowledged command is applied again",
     edits: [
       table(
         "if (place < 1 || place > session.window) return SESSION_WINDOW;",
@@ -67,8 +67,8 @@ const CANARIES: readonly { readonly name: string; readonly edits: readonly Edit[
 ];
 
 /**
- * The nodes' own callers write, and their writes take so long that snapshots with their results can
- * come first.
+ * The nodes' own callers write, and their writes are slow enough to be overtaken by snapshots that
+ * contain their results.
  */
 const OVERTAKEN: SwarmProfile = {
   ...SNAPSHOTS,
@@ -78,12 +78,12 @@ const OVERTAKEN: SwarmProfile = {
 };
 
 for (const seed of [1, 2, 4]) {
-  test(`a node's writes are done once even if a snapshot with their results comes first: seed ${seed}`, async () => {
+  test(`a node's writes are applied once even if overtaken by a snapshot with their results: seed ${seed}`, async () => {
     await simulateNodes({ seed, profile: OVERTAKEN });
   });
 }
 
-test("the simulation finds the planted bug: a write that a snapshot overtakes comes again with other numbers", async (context) => {
+test("the simulation detects the mutant: a write overtaken by a snapshot is retried with different sequence numbers", async (context) => {
   const edits = [
     {
       file: "node/consensus/proposals.ts",
@@ -109,7 +109,7 @@ test("the simulation finds the planted bug: a write that a snapshot overtakes co
 });
 
 for (const { name, edits, profile } of CANARIES) {
-  test(`the simulation of sessions finds the planted bug: ${name}`, async (context) => {
+  test(`the session simulation detects the mutant: ${name}`, async (context) => {
     const { simulate: spoiled, close } = await buildSimulator<SimulateSessions>(edits, "testing/test/session-simulation.ts");
     try {
       for (let seed = 1; seed <= 10; seed++) {

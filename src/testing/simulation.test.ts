@@ -4,11 +4,11 @@ import { test } from "node:test";
 import { simulate } from "./simulation.ts";
 
 for (const seed of [6, 7, 13]) {
-  test(`seed ${seed} keeps every invariant, recovers, and has linearizable histories`, async () => {
+  test(`seed ${seed} upholds every invariant, recovers, and has linearizable histories`, async () => {
     await simulate({ seed });
   });
 }
 
-test("a seed runs the same twice", async () => {
+test("a seed is deterministic", async () => {
   assert.deepEqual(await simulate({ seed: 7 }), await simulate({ seed: 7 }));
 });

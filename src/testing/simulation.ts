@@ -1,8 +1,8 @@
 /**
- * Runs one seed, from an empty cluster to a verdict. In the safety phase, clients work while faults
- * come and go, and every event is checked. Then everything heals, and the liveness phase begins.
- * All members must serve again and agree on the data, and every watch must have got all its events.
- * At the end the clients' histories are checked.
+ * Runs one seed, from an empty cluster to a verdict. In the safety phase, clients run while faults
+ * come and go, and invariants are checked after every event. Then everything heals and the liveness
+ * phase begins: all members must serve again and agree on the data, and every watch must have
+ * received all of its events. Finally, the client histories are checked.
  */
 import { checkAccounts, checkWatchedAccounts, TXN_PREFIX } from "./workloads/accounts.ts";
 import { CheckFailure, type Operation } from "./checkers/history.ts";
@@ -24,7 +24,7 @@ import { checkWatch } from "./checkers/watch-checker.ts";
 import { TTL_PREFIX, Workload, type WorkloadCounts } from "./workloads/workload.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
 
-/** The cluster did not come back after everything had healed. */
+/** The cluster did not recover after everything had healed. */
 export class LivenessFailure extends Error {
   constructor(finding: string) {
     super(`liveness: ${finding}`);
@@ -40,35 +40,35 @@ export interface SimulationResult {
   readonly operations: WorkloadCounts;
   readonly revisions: number;
   readonly faults: Readonly<Record<string, number>>;
-  /** It is false for a key whose second check was given up because its history is too long. */
+  /** False if the second check was abandoned for a key whose history is too long. */
   readonly isCrossChecked: boolean;
 }
 
 export interface SimulationOptions {
   readonly seed: number;
   readonly profile?: SwarmProfile;
-  /** Called for everything that is noted, such as faults, starts and ends. */
+  /** Called for each trace note, such as faults, starts and exits. */
   readonly trace?: (text: string) => void;
-  /** Notes every message between members too. */
+  /** Also traces every message between members. */
   readonly isMessageTraced?: boolean;
 }
 
-/** How long after healing all members may take until they serve again, in election timeouts. */
+/** Deadline for all members to serve again after healing, in election timeouts. */
 const HEAL_ELECTION_TIMEOUTS = 30;
 const HEAL_MS_MIN = 20_000;
 const STEP_MS = 50;
 const CROSS_CHECK_STEPS = 20_000;
-/** Keys that end by themselves, and keys that transactions and users write. */
+/** Keys that expire, and keys written by transactions and users. */
 const SKIPPED: readonly string[] = [TTL_PREFIX, LEASE_PREFIX, TXN_PREFIX, RIGHTS_PREFIX];
 
 /**
- * Runs one seed. Rejects with CheckFailure, LivenessFailure, or whatever else the tested code has
- * thrown.
+ * Runs one seed. Rejects with CheckFailure, LivenessFailure, or anything else that the code under
+ * test throws.
  */
 export async function simulate(options: SimulationOptions): Promise<SimulationResult> {
   const simulation = new Simulation(options);
-  // An unhandled rejection is a fault of the tested code. The seed must be reported before the
-  // process ends.
+  // An unhandled rejection is a bug in the code under test. Report the seed before the process
+  // exits.
   const onRejection = (reason: unknown): void => simulation.onRejection(reason);
   process.on("unhandledRejection", onRejection);
   try {
@@ -154,7 +154,7 @@ class Simulation {
       ms: plan.historyMs,
       revisionsMin: Math.min(plan.historyRevisionsMin, plan.historyRevisionsMax),
       revisionsMax: plan.historyRevisionsMax,
-      // Half the quota. This is far away unless the quota is small.
+      // The limit is half the quota, which is out of reach unless the quota is small.
       isBoundByBytes: plan.dataBytesMax < 1 << 30,
       isAsked: (revision) => this.#transactions.compactions.some((asked) => asked.revision === revision),
       wasDiskFull: () => (this.#nemesis.counts.fullDisk ?? 0) + (this.#nemesis.counts.fullMajority ?? 0) > 0,
@@ -257,7 +257,7 @@ class Simulation {
 
   async #recover(): Promise<void> {
     if (this.#plan.removesMembers) await this.#until("all removed members are back", () => this.#removals.isWhole);
-    // An engine that the last fault is still closing has the state "ready", too.
+    // An engine that the last fault is still closing also has the state "ready".
     const isReady = ({ engine }: SimNode): boolean => engine?.state.kind === "ready" && !internalsOf(engine)!.context.ended;
     await this.#until("all members are ready", () => this.#healthy().every(isReady));
     if ((this.#plan.joiners > 0 || this.#plan.replacesLostDisks) && this.#plan.membershipEveryMs === undefined)
@@ -270,7 +270,7 @@ class Simulation {
     await this.#until("every member knows where the others serve clients", this.#operator.end(this.#healthy()));
   }
 
-  /** Writes through the node, and tries again until the write is acknowledged. */
+  /** Writes through the node, retrying until the write is acknowledged. */
   #finalWrite(node: SimNode, done: () => void): void {
     const value = this.#workload.uniqueValue(`final@${node.name}`);
     const operation: Operation = {
@@ -288,7 +288,7 @@ class Simulation {
     recorded.then(
       () => {
         if (operation.outcome === "ok") done();
-        // A write that is refused at once must let time pass. Otherwise the run would never end.
+        // Let time pass after an immediate rejection, or the run would never end.
         else if (this.#cluster.scheduler.now > operation.call) this.#finalWrite(node, done);
         else this.#cluster.scheduler.after(STEP_MS, () => this.#finalWrite(node, done));
       },
@@ -297,7 +297,8 @@ class Simulation {
   }
 
   /**
-   * Ends the work. All members must apply the same, and the watches must hear of the last change.
+   * Stops the workload. All members must reach the same applied index, and the watches must receive
+   * the last change.
    */
   async #settle(): Promise<void> {
     this.#workload.stop();
@@ -305,7 +306,7 @@ class Simulation {
     const { scheduler } = this.#cluster;
     await scheduler.advance(this.#plan.workload.timeoutMs + 3_000);
     const applied = (): readonly number[] => this.#healthy().map((node) => this.#cluster.inside(node)?.appliedIndex ?? 0);
-    // Keys still expire for a while, each at an index of its own.
+    // Keys keep expiring for a while, each at its own index.
     await this.#until("all members apply the same", () => new Set(applied()).size === 1);
     await scheduler.advance(2_000);
     await this.#until("all members apply the same", () => new Set(applied()).size === 1);
@@ -325,7 +326,7 @@ class Simulation {
     const { total } = this.#transactions;
     checkAccounts(model, total);
     this.#leaseHistory.finish(this.#cluster.scheduler.now);
-    // A node that has failed tells its watches nothing more. They end with the node.
+    // A failed node delivers nothing more to its watches, which end with it.
     const serving = new Set(this.#healthy().map(({ name, boot }) => `${name}#${boot}`));
     for (const watch of this.#workload.watches) {
       if (!serving.has(watch.node)) watch.isLive = false;
@@ -345,9 +346,9 @@ class Simulation {
   }
 
   /**
-   * All members must answer in time, with two exceptions. A member with a full disk may lag, and
-   * its clients wait. A member whose log has also used up its spare space fails. While it is down
-   * and another disk is full, there is no majority, so earlier proposals wait.
+   * All members must respond in time, with two exceptions. A member with a full disk may lag,
+   * delaying its clients. A member whose log has also exhausted its spare space fails; while it is
+   * down and another disk is full, quorum is lost and earlier proposals stall.
    */
   #checkAnswered(): void {
     const { timeoutMs } = this.#plan.workload;
@@ -360,7 +361,7 @@ class Simulation {
       throw new CheckFailure("answered", `a call had no answer in time:\n  ${JSON.stringify(late).slice(0, 500)}`);
   }
 
-  /** No client may hear that history begins later than it does on any member. */
+  /** No client may be told that history starts later than it does on any member. */
   #checkCompacted(): void {
     const { history } = this.#cluster.observer!;
     for (const operation of this.#workload.operations) {
@@ -371,8 +372,8 @@ class Simulation {
   }
 
   /**
-   * A member that lost its disk after the founding must have been refused. One whose files are
-   * damaged must report the damage, or have found none.
+   * A member that lost its disk after bootstrap must have been rejected. One with corrupted files
+   * must report the corruption, or have found none.
    */
   #checkDamaged(node: SimNode): void {
     const error = node.openingError;

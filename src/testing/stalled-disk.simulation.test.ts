@@ -1,6 +1,6 @@
 /**
- * Tests disks that take seconds for one call, in virtual time. The member itself and the others
- * must go on with as much as possible.
+ * Tests disks that take seconds per operation, in virtual time. The affected member and its peers
+ * must keep doing as much as possible.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -13,7 +13,7 @@ const STALL_MS = 5_000;
 
 class Stall {
   readonly cluster: SimCluster;
-  /** The durations of the calls in milliseconds, by the kind of call and the node. */
+  /** Call latencies in milliseconds, by call kind and node. */
   readonly took = new Map<string, number[]>();
 
   constructor(seed: number, node: Partial<NodeOptions> = {}) {
@@ -48,7 +48,7 @@ class Stall {
     const begun = scheduler.now;
     const took = this.took.get(what) ?? [];
     this.took.set(what, took);
-    // The call has not ended yet.
+    // Infinity marks a call that is still in flight.
     const at = took.push(Number.POSITIVE_INFINITY) - 1;
     node.process!.deliver(() => {
       run(node.engine!).then(
@@ -58,7 +58,7 @@ class Stall {
     });
   }
 
-  /** Checks that every call so far has taken less than this time. */
+  /** Asserts that every call so far took less than `ms`. */
   assertUnder(ms: number): void {
     for (const [what, took] of this.took) assert.ok(Math.max(...took) < ms, `${what}: ${Math.max(...took)} ms`);
   }
@@ -71,12 +71,13 @@ class Stall {
     }
   }
 
-  /** Cuts off a follower while the others write. Returns the follower. */
+  /** Partitions a follower while the others write, and returns it. */
   async leaveBehind(writes: number): Promise<SimNode> {
     const { cluster, leader } = this;
     const behind = cluster.nodes.find((node) => node !== leader)!;
     const names = cluster.nodes.map(({ name }) => name);
-    // The leader keeps what a follower has not acknowledged, so the last acknowledgements must arrive first.
+    // The leader retains what a follower has not acknowledged, so let the last acknowledgments
+    // arrive first.
     await cluster.scheduler.advance(TIMING.heartbeatMs);
     cluster.network.partition(names, [names.filter((name) => name !== behind.name), [behind.name]]);
     let done = 0;
@@ -88,10 +89,10 @@ class Stall {
   }
 }
 
-// While a cluster runs, it reads from the disk only entries of the log that are no longer in
-// memory. The state is always in memory, and so is its history.
+// A running cluster reads from disk only for log entries evicted from memory. The state and its
+// history are always in memory.
 
-test("a leader goes on leading and answers reads while its disk takes five seconds to read entries for a lagging follower", async () => {
+test("a leader keeps leading and serving reads while its disk takes five seconds to read entries for a lagging follower", async () => {
   const stall = new Stall(1, { logMemoryBytesMax: 1_000 });
   await stall.ready();
   const behind = await stall.leaveBehind(100);
@@ -153,15 +154,14 @@ test("a member whose disk takes five seconds to open does not delay the others, 
   assert.deepEqual(new Set(stall.terms), new Set(terms.filter((term) => term !== undefined)));
 });
 
-test("a former leader whose disk stalls learns from the new leader what is committed, and answers its callers", async () => {
+test("a former leader with a stalled disk learns from the new leader what is committed, and responds to its callers", async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const stall = new Stall(seed);
     // oxlint-disable-next-line no-await-in-loop -- one after the other
     await stall.ready();
     const { cluster, leader } = stall;
     leader.disk.hang();
-    // A leader gives up only if it has waited for a write for an election timeout. So it needs a
-    // write.
+    // A leader steps down only after waiting an election timeout for a write, so it needs one.
     stall.call("the first write", leader, (engine) => engine.put("k/0", "0"));
     // oxlint-disable-next-line no-await-in-loop -- the same
     await stall.until(() => stall.leader !== undefined && stall.leader !== leader);
@@ -174,7 +174,7 @@ test("a former leader whose disk stalls learns from the new leader what is commi
       await cluster.scheduler.advance(47);
     }
     assert.ok(leader.disk.isHung);
-    // The member learns with every heartbeat what is committed.
+    // Every heartbeat tells the member what is committed.
     stall.assertUnder(TIMING.heartbeatMs + 20);
     assert.equal(cluster.inside(leader)?.raft?.role, "follower");
     leader.disk.release();

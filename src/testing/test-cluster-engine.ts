@@ -1,7 +1,7 @@
 /**
- * Wraps an engine for the user of a test cluster. While the user waits for a promise or a stream of
- * the engine, the time driver lets virtual time pass. If the machine crashes, all of them reject,
- * because the application on that machine would end too.
+ * Wraps an engine for the user of a test cluster. While the user awaits one of the engine's
+ * promises or streams, the time driver advances virtual time. If the machine crashes, they all
+ * reject, because an application on that machine would die too.
  */
 import { failure } from "../client/caller-stack.ts";
 import type { Client } from "../client/client.ts";
@@ -12,13 +12,13 @@ import type { TimeDriver } from "./simulated/time-driver.ts";
 
 /** Parts of an engine whose methods are wrapped like the engine's own. */
 const SERVICES: ReadonlySet<string | symbol> = new Set(["leases", "maintenance", "cluster", "auth"]);
-/** Methods of a lease or a collection that return at once, even after a crash. */
+/** Lease and collection methods that return synchronously, even after a crash. */
 const AT_ONCE: ReadonlySet<string | symbol> = new Set(["remainingMs", "throwIfLost", "abandon", "key", "deleteOp"]);
-/** These methods of a view also return at once after a crash, because it keeps its last state. */
+/** View methods that also return synchronously after a crash, because a view keeps its last state. */
 const VIEW_READS: ReadonlySet<string | symbol> = new Set(["get", "has", "range", "stalenessMs", Symbol.iterator]);
-/** Methods that return a handle at once. After a crash they throw. */
+/** Methods that return a handle synchronously. They throw after a crash. */
 const HANDLES: ReadonlySet<string | symbol> = new Set(["election", "singleton", "schedule", "collection", "namespace", "as"]);
-/** The answers of isLeader(), leader() and health() after the machine has crashed. */
+/** The results of isLeader(), leader() and health() after the machine has crashed. */
 const ANSWERS_AFTER_CRASH: ReadonlyMap<string | symbol, unknown> = new Map<string, unknown>([
   ["isLeader", false],
   ["leader", undefined],
@@ -32,11 +32,11 @@ const STREAMS: ReadonlySet<string | symbol> = new Set([
 
 export interface FollowedEngine<C extends Client = Engine> {
   readonly engine: C;
-  /** Makes everything that is under way reject, because the machine has crashed. */
+  /** Rejects everything in flight, because the machine has crashed. */
   end(): void;
 }
 
-/** The driver breaks the chain of promises by which an error finds its caller. This mends it. */
+/** Restores the promise chain that links an error to its caller, which the driver breaks. */
 function toCaller(error: unknown): PromiseLike<never> {
   if (EngineError.is(error)) return failure(error);
   throw error;
@@ -87,7 +87,7 @@ export function followEngine<C extends Client>(target: C, driver: TimeDriver): F
     end: () => {
       isOver = true;
       for (const reject of [...rejects]) reject(gone());
-      // The functions of jobs run in the test's own process. Only their signals can end them.
+      // Job functions run in the test's own process, so only their signals can stop them.
       internalsOf(target as Client as Engine)
         ?.scope.close()
         .catch(() => {});

@@ -5,8 +5,8 @@ import { EngineError } from "../errors.ts";
 import { createTestCluster } from "./index.ts";
 
 /**
- * A small application. Several processes add to one counter, and each write is valid only if the
- * counter has not changed since it was read.
+ * A small application in which several processes increment one counter, each write conditional on
+ * the counter being unchanged since it was read.
  */
 class Counter {
   readonly #client: Client;
@@ -47,7 +47,7 @@ test("a small application counts correctly while its leader crashes", async () =
     assert.ok(first !== undefined);
     assert.equal((await cluster.engine(first).get("counters/visits"))?.text(), String(counted));
     const back = await cluster.restart(leader.name);
-    // If a machine did not answer, the others wait for a while before they dial it again.
+    // Peers back off before redialing a machine that did not respond.
     await back.waitReady({ timeoutMs: 30_000 });
     assert.equal((await back.get("counters/visits"))?.text(), "40");
   } finally {
@@ -55,7 +55,7 @@ test("a small application counts correctly while its leader crashes", async () =
   }
 });
 
-test("a lease survives the loss of the leader, and ends after the machine of its holder has crashed", async () => {
+test("a lease survives the loss of the leader, and expires after its holder's machine crashes", async () => {
   const cluster = await createTestCluster({ seed: 7 });
   try {
     const leader = await cluster.leader();
@@ -84,7 +84,7 @@ test("a lease survives the loss of the leader, and ends after the machine of its
   }
 });
 
-test("ten virtual seconds pass at once, and a key with a time to live expires", async () => {
+test("ten virtual seconds pass instantly, and a key with a TTL expires", async () => {
   const cluster = await createTestCluster({ seed: 1 });
   try {
     const engine = cluster.engine("n2");
@@ -103,7 +103,7 @@ test("ten virtual seconds pass at once, and a key with a time to live expires", 
   }
 });
 
-test("a minority does not serve, and catches up after the network has healed", async () => {
+test("a minority does not serve, and catches up after the network heals", async () => {
   const cluster = await createTestCluster({ seed: 2 });
   try {
     cluster.partition(["n1"], ["n2", "n3"]);
@@ -126,7 +126,7 @@ test("acknowledged writes survive a crash of all members, and calls to a crashed
     for (const name of ["n1", "n2", "n3"]) await cluster.crash(name);
     await assert.rejects(next, (error) => EngineError.is(error, "CLOSED"));
     assert.throws(() => cluster.engine("n1"), /n1 is down/);
-    // Questions that an engine answers at once get an answer, and everything else rejects.
+    // Synchronous methods still return, and everything else rejects.
     assert.equal(kept.isLeader(), false);
     assert.equal(kept.health().live, false);
     const isGone = (error: unknown): boolean => EngineError.is(error, "CLOSED");
@@ -161,7 +161,7 @@ test("a paused leader is replaced, a full disk is reported, and both recover", a
     assert.equal(cluster.engine(other).state.kind, "failed");
     cluster.disk(other, "ok");
     const again = await cluster.restart(other);
-    // If a machine did not answer, the others wait for a while before they dial it again.
+    // Peers back off before redialing a machine that did not respond.
     await again.waitReady({ timeoutMs: 30_000 });
     assert.equal((await again.get("a"))?.text(), "2");
   } finally {
@@ -169,7 +169,7 @@ test("a paused leader is replaced, a full disk is reported, and both recover", a
   }
 });
 
-test("equal seeds give equal runs", async () => {
+test("the same seed gives the same run", async () => {
   const run = async (): Promise<readonly number[]> => {
     const cluster = await createTestCluster({ seed: 7 });
     const times = [cluster.clock.now().getTime()];
@@ -183,14 +183,14 @@ test("equal seeds give equal runs", async () => {
   assert.deepEqual(await run(), await run());
 });
 
-test("wrong options are refused", async () => {
+test("invalid options are rejected", async () => {
   await assert.rejects(createTestCluster({ nodes: 0 }), (error) => EngineError.is(error, "INVALID_ARGUMENT"));
   await assert.rejects(createTestCluster({ seed: 0.5 }), (error) => EngineError.is(error, "INVALID_ARGUMENT"));
   for (const options of [{ node: 3 }, { time: "fast" }, { engine: { dataDir: "./data" } }, { engine: { nobody: 1 } }, 5, null])
     await assert.rejects(createTestCluster(options as never), (error) => EngineError.is(error, "INVALID_ARGUMENT"));
 });
 
-test("with real time, the wall clock counts", async () => {
+test("real time follows the wall clock", async () => {
   const cluster = await createTestCluster({ seed: 8, time: "real", engine: { electionTimeoutMs: 60, heartbeatMs: 10 } });
   try {
     await cluster.engine("n1").put("a", "1");

@@ -1,6 +1,6 @@
 /**
- * A cluster for users' own tests. The shipped engine runs over simulated machines in this thread,
- * and time passes as fast as it can. Many clusters may run at once.
+ * A cluster for application tests. The production engine runs on simulated machines in this thread,
+ * and time passes as fast as possible. Many clusters may run concurrently.
  */
 import { randomInt } from "node:crypto";
 import { checkChoice, checkNumber, checkOptions, describeValue } from "../client/checks.ts";
@@ -20,23 +20,21 @@ import { TimeDriver } from "./simulated/time-driver.ts";
 export interface TestClusterOptions {
   /** 1 to 9 nodes, named n1, n2 and so on. Default: 3. */
   readonly nodes?: number | undefined;
-  /**
-   * Decides every delay, loss and election. Default: a random one. Print `cluster.seed` when a test
-   * fails.
-   */
+  /** Determines every delay, loss and election. Default: random. Print `cluster.seed` when a test fails. */
   readonly seed?: number | undefined;
   /**
-   * With "virtual", the default, time stands still while anything can run or nobody waits for the
-   * cluster. When nothing can run, it jumps to the next timer. So ten seconds pass in milliseconds.
-   * The tested code may wait only for the cluster or for cluster.clock.
-   * With "real", time is the wall clock. It is for code that waits for anything else.
+   * With "virtual", the default, time stands still while anything is runnable or nothing is waiting
+   * on the cluster, and otherwise jumps to the next timer, so ten seconds pass in milliseconds. The
+   * code under test may wait only on the cluster or on cluster.clock.
+   *
+   * With "real", time follows the wall clock. Use it for code that waits on anything else.
    */
   readonly time?: "virtual" | "real" | undefined;
   readonly engine?: Partial<Omit<EngineOptions, "dataDir" | "name" | "bootstrap" | "peer" | "thread" | "workerUrl">> | undefined;
 }
 
 export interface LinkFault {
-  /** This share of the frames is lost, from 0 to 1. */
+  /** Fraction of frames that are dropped, from 0 to 1. */
   readonly lossRate?: number | undefined;
   readonly delayMs?: number | undefined;
   readonly duplicateRate?: number | undefined;
@@ -44,14 +42,14 @@ export interface LinkFault {
 
 export interface TestCluster extends AsyncDisposable {
   readonly seed: number;
-  /** The engines that run, in the order of their names. */
+  /** The running engines, sorted by name. */
   readonly engines: readonly Engine[];
-  /** Returns the engine of this name. Throws if it is down. */
+  /** Returns the engine with this name. Throws if it is down. */
   engine(name: string): Engine;
   /**
-   * Makes a client that is no member, as connect() does. It reaches the members over the simulated
-   * network, and closes with the cluster. For link() and partition(), the clients are named c1, c2
-   * and so on. `tls`, `auth` and `thread` have no effect.
+   * Creates a remote client, like connect(). It reaches the members over the simulated network and
+   * closes with the cluster. For link() and partition(), clients are named c1, c2 and so on. `tls`,
+   * `auth` and `thread` have no effect.
    */
   connect(options?: Omit<ConnectOptions, "endpoints">): Promise<RemoteClient>;
   /** Waits for a leader that a majority follows. Rejects with TIMEOUT if there is none within two minutes. */
@@ -59,33 +57,28 @@ export interface TestCluster extends AsyncDisposable {
   readonly clock: {
     now(): Date;
     sleep(ms: number, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>;
-    /** Lets everything happen that is due within this time. */
+    /** Runs everything that is due within this time. */
     advance(ms: number): Promise<void>;
   };
   /**
-   * Divides the network. Members of one group reach each other and nobody else. A member that is
-   * left out is alone. A client that is left out keeps its links as they are.
+   * Partitions the network so that members can reach only their own group. An omitted member is
+   * isolated, while an omitted client keeps its connections unchanged.
    */
   partition(...groups: readonly (readonly string[])[]): void;
-  /** Disturbs what is sent in one direction. */
+  /** Injects faults into the traffic in one direction. */
   link(from: string, to: string, fault: LinkFault | "cut"): void;
-  /** Ends all faults of the network. */
+  /** Clears all network faults. */
   heal(): void;
-  /** Cuts the power. Everything that was not synced is gone, and calls to this engine reject. */
+  /** Cuts the power. Unsynced data is lost, and calls to this engine reject. */
   crash(name: string): Promise<void>;
-  /**
-   * Opens a new engine on the machine's disk. Resolves when it is open, without waiting for a
-   * majority.
-   */
+  /** Opens a new engine on the machine's disk. Resolves when it is open, without waiting for a quorum. */
   restart(name: string): Promise<Engine>;
-  /**
-   * Stops the member, as SIGSTOP, a debugger or a long garbage collection would. Its messages wait.
-   */
+  /** Pauses the member, as SIGSTOP, a debugger or a long GC pause would. Its messages are queued. */
   pause(name: string): void;
   resume(name: string): void;
   /**
-   * With "full", the disk has room for its present files and no more. With "ok" it has room again.
-   * With "failing", syncs fail, and so does the node.
+   * "full" leaves space for the current files and no more, and "ok" restores it. "failing" makes
+   * syncs fail, and with them the node.
    */
   disk(name: string, fault: "slow" | "full" | "failing" | "ok"): void;
   /**
@@ -107,10 +100,10 @@ const SLOW_DISK = { minMs: 50, maxMs: 200 };
 
 const KNOWN: ReadonlySet<string> = new Set(["nodes", "seed", "time", "engine"]);
 const KNOWN_LINK: ReadonlySet<string> = new Set(["lossRate", "delayMs", "duplicateRate"]);
-/** The options that the cluster decides for its engines. */
+/** Engine options that the cluster sets itself. */
 const OWN_ENGINE_OPTIONS = ["dataDir", "name", "bootstrap", "peer", "thread", "workerUrl"];
 
-/** Resolves when all nodes are open and serve. Rejects with INVALID_ARGUMENT. */
+/** Resolves when all nodes are open and serving. Rejects with INVALID_ARGUMENT. */
 export async function createTestCluster(options: TestClusterOptions = {}): Promise<TestCluster> {
   checkOptions(options, KNOWN, "options");
   const { nodes = 3, seed = randomInt(2 ** 31), time = "virtual" } = options;
@@ -255,7 +248,7 @@ class VirtualCluster implements TestCluster {
     this.#followed.delete(name);
     this.#cluster.crash(node);
     followed?.end();
-    // The code that awaited the engine runs before anything else happens.
+    // Let the code that awaited the engine run before anything else happens.
     await Promise.resolve();
   }
 
@@ -321,7 +314,7 @@ class VirtualCluster implements TestCluster {
     this.#driver.close();
   }
 
-  /** Returns the name of a client or a node. Throws for any other. */
+  /** Returns the name of a client or a node. Throws if it is neither. */
   #machine(name: string): string {
     return this.#remotes.names.includes(name) ? name : this.#node(name).name;
   }

@@ -1,7 +1,7 @@
 /**
- * An upgrade is finished while members crash, join and lose their links. The simulator runs the next
- * version, which has a new command. Its clusters begin at the first feature level, and raise it
- * by themselves after a second with all members.
+ * Tests finishing an upgrade while members crash, join and lose their connections. The simulator
+ * runs the next version, which has a new command. Its clusters start at the first feature level and
+ * raise it automatically after one second with all members present.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";

@@ -1,4 +1,4 @@
-/** Tests what a cluster does by itself about members that are gone, in virtual time. */
+/** Tests how a cluster automatically handles unreachable members, in virtual time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { LogRecord } from "../client/options/engine-options.ts";
@@ -17,14 +17,14 @@ class Upkept {
     this.cluster = new SimCluster({ seed: 1, ...options, engine, node: { ...AFTER, ...options.node } });
   }
 
-  /** Starts the founders, then the others, and waits until all are ready. */
+  /** Starts the initial members, then the others, and waits until all are ready. */
   async begin(): Promise<void> {
     const { founders, nodes } = this.cluster;
     for (const node of founders) this.cluster.start(node);
     await this.until(() => founders.every(({ engine }) => engine?.state.kind === "ready"));
     for (const node of nodes) this.cluster.start(node);
     await this.until(() => nodes.every(({ engine }) => engine?.state.kind === "ready"));
-    // Learners that are to vote have their votes by then.
+    // Enough time for promotable learners to be promoted.
     await this.cluster.scheduler.advance(2_000);
   }
 
@@ -46,7 +46,7 @@ class Upkept {
     return this.cluster.nodes.find((node) => node !== this.leader && this.cluster.inside(node)?.raft?.isVoter() === role)!;
   }
 
-  /** The members in the committed configuration of the leader, such as "n1 n2 n3, n4 learns". */
+  /** The members in the leader's committed configuration, such as "n1 n2 n3, n4 learns". */
   roles(): string {
     const raft = this.leader === undefined ? undefined : this.cluster.inside(this.leader)?.raft;
     if (raft === undefined) return "there is no leader";
@@ -66,7 +66,7 @@ class Upkept {
   }
 }
 
-test("a learner takes over the vote of a voter that is gone, which is removed later", async () => {
+test("a learner replaces an unreachable voter, which is removed later", async () => {
   const upkept = new Upkept({ nodes: 4, joiners: 1 });
   await upkept.begin();
   assert.equal(upkept.roles(), "n1 n2 n3, n4 learns");
@@ -85,7 +85,7 @@ test("a learner takes over the vote of a voter that is gone, which is removed la
   ]);
 });
 
-test("of five voters, two that are gone lose their votes, and get them back when both are there again", async () => {
+test("two unreachable voters out of five are demoted, and promoted again when both return", async () => {
   const upkept = new Upkept({ nodes: 5, node: { removeAfterMs: Number.POSITIVE_INFINITY } });
   await upkept.begin();
   const { cluster } = upkept;
@@ -95,7 +95,7 @@ test("of five voters, two that are gone lose their votes, and get them back when
   assert.equal(upkept.roles(), "n1 n2 n3 n4 n5", "four voters would bear no more than five with one gone");
   cluster.crash(gone[1]!);
   await upkept.until(() => upkept.roles().endsWith(`${gone[0]!.name} ${gone[1]!.name} learns`));
-  // Three voters bear the loss of one more.
+  // Three voters tolerate one more failure.
   const third = upkept.follower();
   cluster.crash(third);
   await cluster.scheduler.advance(5_000);
@@ -104,7 +104,7 @@ test("of five voters, two that are gone lose their votes, and get them back when
   await upkept.until(() => upkept.roles() === "n1 n2 n3 n4 n5");
 });
 
-test("a voter of three that is gone keeps its vote if nobody can take it", async () => {
+test("an unreachable voter out of three stays a voter if no learner can replace it", async () => {
   const upkept = new Upkept({ nodes: 3 });
   await upkept.begin();
   upkept.cluster.crash(upkept.follower());
@@ -113,7 +113,7 @@ test("a voter of three that is gone keeps its vote if nobody can take it", async
   assert.deepEqual(upkept.told, []);
 });
 
-test("nobody is removed because the leader itself was stopped", async () => {
+test("no member is removed because the leader itself was stopped", async () => {
   const upkept = new Upkept({ nodes: 2, joiners: 1 });
   await upkept.begin();
   const { cluster } = upkept;
@@ -126,7 +126,7 @@ test("nobody is removed because the leader itself was stopped", async () => {
   assert.deepEqual(upkept.told, []);
 });
 
-test("a new leader begins to count anew, also if it has led before", async () => {
+test("a new leader restarts its timers, even if it has led before", async () => {
   const upkept = new Upkept({ nodes: 4, joiners: 1 });
   await upkept.begin();
   const { cluster } = upkept;
@@ -144,14 +144,14 @@ test("a new leader begins to count anew, also if it has led before", async () =>
   await upkept.until(() => upkept.roles() !== "n1 n2 n3, n4 learns", 10_000);
 });
 
-test("a member that was removed learns of it, although nobody led when it came back", async () => {
+test("a removed member learns of its removal even if there was no leader when it returned", async () => {
   const upkept = new Upkept({ nodes: 4, joiners: 1, node: { replaceAfterMs: 5_000, removeAfterMs: 10_000 } });
   await upkept.begin();
   const { cluster } = upkept;
   const gone = upkept.follower();
   cluster.crash(gone);
   await upkept.until(() => !upkept.roles().includes(gone.name));
-  // Only the removed member reaches anybody. So the others let it in, because it could lead.
+  // Only the removed member can reach anyone, so the others admit it as a potential leader.
   const names = cluster.nodes.map(({ name }) => name);
   cluster.network.partition(
     names,

@@ -1,6 +1,6 @@
 /**
- * Tests that a write never waits for a heartbeat to give its node the next turn. The heartbeats are
- * far apart here, so a missing turn shows as a long wait.
+ * Tests that a write never depends on a heartbeat to trigger its node's next iteration. Heartbeats
+ * are far apart here, so a missed wakeup shows up as a long wait.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -18,7 +18,7 @@ async function start(nodes: number): Promise<SimCluster> {
   return cluster;
 }
 
-/** Makes a call in the process of a node. The result tells whether it has succeeded by now. */
+/** Makes a call in a node's process. Returns a function that reports whether it has succeeded yet. */
 function call(node: SimNode, act: (engine: Engine) => Promise<unknown>): () => boolean {
   let isDone = false;
   node.process!.deliver(() => void act(node.engine!).then(() => (isDone = true)));
@@ -26,7 +26,7 @@ function call(node: SimNode, act: (engine: Engine) => Promise<unknown>): () => b
 }
 
 for (const nodes of [1, 2, 3, 5]) {
-  test(`each of ${nodes} members has its write answered at once`, async () => {
+  test(`a write on each of ${nodes} members completes promptly`, async () => {
     const { nodes: all, scheduler } = await start(nodes);
     for (const node of [...all, ...all, ...all]) {
       const isDone = call(node, (engine) => engine.put("a", "b"));
@@ -36,7 +36,7 @@ for (const nodes of [1, 2, 3, 5]) {
   });
 }
 
-test("a write that a follower has passed to a leader that hands over is passed to the next one at once", async () => {
+test("a write forwarded to a leader that is transferring leadership is promptly forwarded to the next one", async () => {
   const { nodes, scheduler } = await start(3);
   for (let round = 0; round < 10; round++) {
     const leader = nodes.find(({ engine }) => engine!.isLeader())!;
@@ -50,7 +50,7 @@ test("a write that a follower has passed to a leader that hands over is passed t
   }
 });
 
-test("a write that waits until its member has caught up after a restart leaves as soon as it has", async () => {
+test("a write waiting for its restarted member to catch up is sent as soon as it has", async () => {
   const cluster = await start(3);
   const { nodes, scheduler } = cluster;
   const follower = nodes.find(({ engine }) => !engine!.isLeader())!;

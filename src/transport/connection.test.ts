@@ -16,7 +16,7 @@ interface Ends {
   readonly closed: string[];
 }
 
-/** Opens a connection. Returns it and the plain socket at its other end. */
+/** Opens a connection and returns it with the raw socket at its other end. */
 async function ends(t: TestContext): Promise<Ends> {
   const server = createServer();
   await new Promise<void>((resolve) => server.listen({ host: "127.0.0.1", port: 0 }, resolve));
@@ -40,7 +40,7 @@ async function ends(t: TestContext): Promise<Ends> {
   return { connection, far, heard, closed };
 }
 
-test("a connection is closed if the peer reads nothing for some beats, even if the peer still sends", SOON, async (t) => {
+test("a connection is closed if the peer reads nothing for several beats, even if it still sends", SOON, async (t) => {
   const { connection, far, heard, closed } = await ends(t);
   far.pause();
   let written = 0;
@@ -83,7 +83,7 @@ test("a connection stays open while the peer reads, however slowly", SOON, async
   assert.deepEqual(closed, []);
 });
 
-test("a connection is closed if the peer sends nothing for some beats", SOON, async (t) => {
+test("a connection is closed if the peer sends nothing for several beats", SOON, async (t) => {
   const { connection, far, heard, closed } = await ends(t);
   far.resume();
   for (let beat = 1; beat <= 20; beat += 1) {

@@ -1,10 +1,10 @@
 /**
- * One connection to another member, which either side may have dialled. It sends and receives
- * frames, and finds out if the other side is gone.
+ * A connection to another member, dialed by either side. It sends and receives frames, and detects
+ * a dead peer.
  *
- * If a peer vanishes, TCP notices it only when something waits to be acknowledged, and then after
- * many minutes. So each side expects to hear from the other at regular intervals, called beats.
- * The files outgoing-link.ts and listener.ts decide who may be at the other end.
+ * TCP notices a vanished peer only when data is unacknowledged, and then only after many minutes.
+ * Each side therefore expects to hear from the other at regular keepalive intervals, called beats.
+ * outgoing-link.ts and listener.ts decide who may be at the other end.
  */
 import type { Socket } from "node:net";
 import type { MemberId } from "../core/raft/configuration.ts";
@@ -16,24 +16,21 @@ import { CLOSED, socketProblem } from "./socket-problem.ts";
 import type { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello } from "./transport.ts";
 
-/** The events that the owner of a connection receives. */
+/** Events delivered to a connection's owner. */
 export interface PeerConnectionEvents {
-  /**
-   * Called for each frame, control frames included. It is not called after the connection is
-   * closed.
-   */
+  /** Called for each frame, including control frames, until the connection is closed. */
   onFrame(lane: FrameLane, body: Uint8Array): void;
-  /** Called once, for any reason, also after close(). */
+  /** Called exactly once, whatever the cause, including close(). */
   onClosed(reason: string): void;
 }
 
 /**
- * The interval of TCP's own probes. They find long silences on a connection that nobody checks.
- * Beats find everything else.
+ * The TCP keepalive interval, which catches long silences on an unmonitored connection. Beats catch
+ * everything else.
  */
 export const KEEP_ALIVE_MS = 15_000;
 
-/** A connection that this member has dialled or accepted. */
+/** A connection that this member has dialed or accepted. */
 export class PeerConnection {
   readonly queue: PeerSendQueue;
   readonly #socket: Socket;
@@ -78,16 +75,13 @@ export class PeerConnection {
     return this.#socket.bytesRead;
   }
 
-  /**
-   * Counts the traffic of this connection from now on, because the member at the other end is
-   * known.
-   */
+  /** Starts metering this connection's traffic, now that the peer is known. */
   meterBy(meter: TrafficMeter | undefined): void {
     this.#meter = meter;
     meter?.add(this);
   }
 
-  /** Sends the hello. It must be called before open(). `wanted` is the member that was dialled. */
+  /** Sends the handshake. Must be called before open(). `wanted` is the member that was dialed. */
   sendHello(hello: Hello, purpose: LinkPurpose, wanted?: MemberId): void {
     this.sendControl(encodeHello(hello, purpose, wanted));
   }
@@ -97,24 +91,21 @@ export class PeerConnection {
     this.#socket.write(encodeFrame("control", [body]));
   }
 
-  /**
-   * Ends the handshake. From now on, frames of full size are accepted, and the waiting frames are
-   * sent.
-   */
+  /** Completes the handshake: accepts full-size frames from now on, and sends the queued ones. */
   open(): void {
     this.#reader.bodyBytesMax = this.#limits.frameBytesMax;
     this.queue.open();
   }
 
   /**
-   * Tells the other side why it is refused. The connection closes when the other side has closed
-   * it. The caller must make sure that this wait ends.
+   * Sends the reason for a rejection. The connection closes once the peer closes it, so the caller
+   * must bound that wait.
    */
   refuse(reason: string): void {
     this.finish(encodeRefusal(reason));
   }
 
-  /** Sends a last control frame, in the same way. */
+  /** Sends a final control frame, and closes in the same way as refuse(). */
   finish(body: Uint8Array): void {
     if (this.#closed || this.#isFinished) return;
     this.#isFinished = true;
@@ -122,13 +113,13 @@ export class PeerConnection {
     this.#socket.end(encodeFrame("control", [body]));
   }
 
-  /** Closes the connection, and calls `written` for everything that waits in the queue. */
+  /** Closes the connection, and calls `written` for every queued frame. */
   close(reason: string): void {
     if (this.#closed) return;
     this.#closed = true;
     this.#reader.stop();
-    // The socket is destroyed before the queue is closed. The queue calls `written`, after which
-    // the bytes may change, so the socket must not read them any more.
+    // Destroy the socket before closing the queue. The queue calls `written`, after which the bytes
+    // may change, so the socket must no longer read them.
     this.#socket.destroy();
     this.#meter?.remove(this);
     this.queue.close();
@@ -136,11 +127,10 @@ export class PeerConnection {
   }
 
   /**
-   * Checks whether the connection is alive. `asks` is true on the side that dialled: it sends the
-   * pings, and the other side answers.
+   * Checks that the connection is alive. `asks` is true on the dialing side, which sends the pings.
    *
-   * Beats are counted instead of time. So a process that was stopped for a minute counts one
-   * missed beat and not thirty, and it first reads the bytes that have arrived.
+   * This counts beats rather than time, so a process that was paused for a minute counts one missed
+   * beat instead of thirty, and first reads the bytes that have arrived.
    */
   beat(asks: boolean, beatsSilentMax: number): void {
     this.#beatsSilent += 1;
@@ -161,8 +151,8 @@ export class PeerConnection {
   }
 
   #control(body: Uint8Array): void {
-    // Only one control frame waits at a time. A peer that sends pings and never reads the answers
-    // cannot fill the memory.
+    // Queue at most one control frame, so that a peer that pings without reading cannot exhaust
+    // memory.
     if (this.queue.pendingBytes("control") === 0) this.queue.offer("control", [body], undefined);
   }
 

@@ -33,7 +33,7 @@ function readAll(
   return { frames: read, problem: undefined };
 }
 
-test("the same frames are read, however the stream is divided", () => {
+test("the same frames are read however the stream is split", () => {
   fc.assert(
     fc.property(frames, fc.array(fc.nat(60), { minLength: 1, maxLength: 200 }), (sent, cuts) => {
       const stream = join(sent.map(({ lane, body }) => encodeFrame(lane, [body])));
@@ -52,7 +52,7 @@ test("the same frames are read, however the stream is divided", () => {
   );
 });
 
-test("a body of several parts is read as one body", () => {
+test("a multi-part body is read as one body", () => {
   const parts = [Uint8Array.of(1, 2), Uint8Array.of(), Uint8Array.of(3)];
   assert.deepEqual(readAll([encodeFrame("urgent", parts)]).frames, [{ lane: "urgent", body: Uint8Array.of(1, 2, 3) }]);
 });
@@ -69,7 +69,7 @@ test("a body within one chunk is a view of it, and one across chunks is a copy",
   assert.deepEqual(bodies[0], bodies[1]);
 });
 
-test("a single changed bit is always found, and nothing is delivered", () => {
+test("a single flipped bit is always detected, and nothing is delivered", () => {
   const body = new Uint8Array(40).map((_, i) => i * 7);
   const after = encodeFrame("urgent", [Uint8Array.of(9)]);
   const stream = join([encodeFrame("bulk", [body]), after]);
@@ -83,14 +83,14 @@ test("a single changed bit is always found, and nothing is delivered", () => {
   }
 });
 
-test("a body with the header of another lane is refused", () => {
+test("a body with another lane's header is rejected", () => {
   const one = encodeFrame("urgent", [Uint8Array.of(1, 2, 3)]);
   const other = encodeFrame("bulk", [Uint8Array.of(1, 2, 3)]);
   other.set(one.subarray(4, 8), 4);
   assert.match(readAll([other]).problem ?? "", /checksum/);
 });
 
-test("other protocols are refused at once", () => {
+test("other protocols are rejected immediately", () => {
   const http = new TextEncoder().encode("GET / HTTP/1.1\r\nHost: a\r\n\r\n");
   assert.match(readAll([http]).problem ?? "", /not frames of this protocol/);
   assert.match(readAll([new Uint8Array(64)]).problem ?? "", /not frames|empty/);
@@ -101,19 +101,19 @@ test("other protocols are refused at once", () => {
   );
 });
 
-test("a frame above the bound is refused as soon as its header is read", () => {
+test("an oversized frame is rejected as soon as its header is read", () => {
   const header = new Uint8Array(PEER_FRAME_HEADER_BYTES);
   writeFrameHeader(header, 0, "bulk", [new Uint8Array(1001)]);
   assert.match(readAll([header]).problem ?? "", /1001 bytes/);
   assert.equal(readAll([encodeFrame("bulk", [new Uint8Array(1000)])]).frames.length, 1);
 });
 
-test("an empty body and an unknown version are refused", () => {
+test("an empty body and an unknown version are rejected", () => {
   const empty = encodeFrame("urgent", []);
   assert.match(readAll([empty]).problem ?? "", /empty/);
 });
 
-test("a stopped reader delivers nothing more of the chunk it is in", () => {
+test("a stopped reader delivers nothing more from its current chunk", () => {
   const stream = join([encodeFrame("urgent", [Uint8Array.of(1)]), encodeFrame("urgent", [Uint8Array.of(2)])]);
   const read: number[] = [];
   const reader: PeerFrameReader = new PeerFrameReader(100, (_, body) => {

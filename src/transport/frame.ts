@@ -1,21 +1,21 @@
 /**
- * Frames divide a stream of bytes into messages. A frame is a header of twelve bytes and a body:
+ * Framing for peer connections. A frame is a twelve-byte header followed by a body:
  *
  *   0  u32  length of the body; like all numbers, little-endian
- *   4  u32  CRC-32 of the body; it starts from a value made of length, version and lane, and so
- *           covers the header too
+ *   4  u32  CRC-32 of the body, seeded from length, version and lane so that it also
+ *           covers the header
  *   8  u8   version of this layout
  *   9  u8   lane: 0 control, 1 urgent, 2 bulk, 3 snapshot
  *  10  u16  check of length, version and lane only
  *
- * The last field finds a wrong length before the reader waits for that many bytes. It also finds
- * other protocols, such as the first line of an HTTP request, before any memory is reserved. This
- * file does not know the meaning of the bodies.
+ * The last field detects a corrupt length before the reader waits for that many bytes. It also
+ * detects other protocols, such as an HTTP request line, before any memory is allocated. Bodies are
+ * opaque to this file.
  */
 import { crc32 } from "node:zlib";
 import type { Lane } from "./transport.ts";
 
-/** The lanes of a link, and one for the frames of the link itself. */
+/** The lanes of a peer connection, plus one for its own control frames. */
 export type FrameLane = "control" | Lane;
 
 export const PEER_FRAME_HEADER_BYTES = 12;
@@ -39,7 +39,7 @@ export function writeFrameHeader(into: Uint8Array, offset: number, lane: FrameLa
   into[offset + 11] = mix >>> 24;
 }
 
-/** Returns a whole frame as a new array. It copies the body, so it is only for small frames. */
+/** Returns a whole frame as a new array. This copies the body, so use it only for small frames. */
 export function encodeFrame(lane: FrameLane, body: readonly Uint8Array[]): Uint8Array {
   let length = PEER_FRAME_HEADER_BYTES;
   for (const part of body) length += part.byteLength;
@@ -54,18 +54,18 @@ export function encodeFrame(lane: FrameLane, body: readonly Uint8Array[]): Uint8
 }
 
 /**
- * Divides a stream into frames. If a body lies within one chunk, it is a view of that chunk.
- * Otherwise it is copied once, into an array that is made when the header has arrived. So the
- * reader holds at most one body of `bodyBytesMax`, however the stream is divided.
+ * Splits a byte stream into frames. A body within one chunk is a view of that chunk. Any other is
+ * copied once, into an array allocated when its header arrives. The reader therefore holds at most
+ * one body of `bodyBytesMax`, however the stream is chunked.
  */
 export class PeerFrameReader {
-  /** The longest body that is accepted. It may be changed between chunks, and by onFrame. */
+  /** Maximum accepted body size. May be changed between chunks or from onFrame. */
   bodyBytesMax: number;
   readonly #onFrame: (lane: FrameLane, body: Uint8Array) => void;
-  /** The beginning of a header that continues in the next chunk. */
+  /** A partial header that continues in the next chunk. */
   readonly #header: Uint8Array = new Uint8Array(PEER_FRAME_HEADER_BYTES);
   #headerFilled = 0;
-  /** The body that has begun. `#body` is undefined between frames. */
+  /** The partially received body. `#body` is undefined between frames. */
   #body: Uint8Array | undefined;
   #bodyFilled = 0;
   #length = 0;
@@ -79,15 +79,15 @@ export class PeerFrameReader {
     this.#onFrame = onFrame;
   }
 
-  /** Stops the reader. No further frame is delivered, not even from the present chunk. */
+  /** Stops the reader. No further frames are delivered, even from the current chunk. */
   stop(): void {
     this.#stopped = true;
     this.#body = undefined;
   }
 
   /**
-   * Reads the next bytes and delivers the complete frames. Returns an error text if the stream is
-   * damaged. Nothing more can be read then.
+   * Consumes a chunk and delivers the complete frames. Returns an error message if the stream is
+   * corrupt, after which nothing more can be read.
    */
   read(chunk: Uint8Array): string | undefined {
     const end = chunk.byteLength;
@@ -119,8 +119,8 @@ export class PeerFrameReader {
       }
       if (problem !== undefined) return this.#fail(problem);
       if (end - at >= this.#length) {
-        // The body is always a plain Uint8Array. A view made with subarray() would be a Buffer if
-        // the chunk is one.
+        // Bodies are always plain Uint8Arrays. subarray() would return a Buffer if the chunk is
+        // one.
         const body = new Uint8Array(chunk.buffer, chunk.byteOffset + at, this.#length);
         at += this.#length;
         if (!this.#deliver(body)) return this.#fail("a frame's checksum does not fit its bytes");
@@ -164,10 +164,7 @@ export class PeerFrameReader {
   }
 }
 
-/**
- * Makes a number of 32 bits from the three numbers. If one bit of them changes, the upper half of
- * the result changes.
- */
+/** Mixes the three numbers into 32 bits. Flipping any input bit changes the upper half of the result. */
 function mixHeader(length: number, version: number, lane: number): number {
   return (Math.imul(length, 0x9e3779b1) ^ Math.imul(((version << 8) | lane) + 1, 0x85ebca6b)) >>> 0;
 }

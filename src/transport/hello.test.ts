@@ -17,7 +17,7 @@ const hello: Hello = {
   electionTimeoutMs: 1000,
 };
 
-test("a hello is decoded unchanged, with its purpose", () => {
+test("a handshake round-trips with its purpose", () => {
   for (const purpose of ["consensus", "snapshot"] as const) {
     assert.deepEqual(decodeControl(encodeHello(hello, purpose)), { kind: "hello", purpose, hello });
     const wanted = "00000000000000ff";
@@ -27,14 +27,14 @@ test("a hello is decoded unchanged, with its purpose", () => {
   }
 });
 
-test("bytes that a later version adds to a hello are ignored", () => {
+test("bytes that a later version appends to a handshake are ignored", () => {
   const longer = new Uint8Array([...encodeHello(hello, "consensus"), 1, 2, 3]);
   assert.deepEqual(decodeControl(longer), { kind: "hello", purpose: "consensus", hello });
 });
 
-test("a hello is refused if it is cut off, comes from another program, or has impossible versions", () => {
+test("a handshake is rejected if it is truncated, comes from another program, or has impossible versions", () => {
   const bytes = encodeHello(hello, "consensus");
-  // The hello of version 0.1 ends before the address.
+  // The version 0.1 handshake ends before the address.
   const earlier = { kind: "hello", purpose: "consensus", hello: { ...hello, peerAddress: "" } };
   const earlierBytes = bytes.byteLength - 2 - hello.peerAddress.length;
   for (let length = 1; length < bytes.byteLength; length += 1)
@@ -47,7 +47,7 @@ test("a hello is refused if it is cut off, comes from another program, or has im
   assert.equal(decodeControl(encodeHello({ ...hello, bootId: 0.5 }, "consensus")), undefined);
 });
 
-test("a refusal's reason is one line of bounded length", () => {
+test("a rejection's reason is one line of bounded length", () => {
   assert.deepEqual(decodeControl(encodeRefusal("no: ü")), { kind: "refusal", reason: "no: ü" });
   assert.deepEqual(decodeControl(encodeRefusal("a\nb\u001b[31m")), { kind: "refusal", reason: "a b [31m" });
   const long = decodeControl(encodeRefusal("x".repeat(5000)));
@@ -55,7 +55,7 @@ test("a refusal's reason is one line of bounded length", () => {
   assert.equal(decodeControl(Uint8Array.of(2, 0xff)), undefined);
 });
 
-test("any bytes are decoded without an exception, and unknown frames are reported as unknown", () => {
+test("arbitrary bytes decode without throwing, and unknown frames are reported as unknown", () => {
   assert.deepEqual(decodeControl(PING_BODY), { kind: "ping" });
   assert.deepEqual(decodeControl(PONG_BODY), { kind: "pong" });
   assert.deepEqual(decodeControl(Uint8Array.of(77)), { kind: "unknown" });
@@ -63,7 +63,7 @@ test("any bytes are decoded without an exception, and unknown frames are reporte
   fc.assert(fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => void decodeControl(bytes)));
 });
 
-test("the common version is the highest that both speak", () => {
+test("the negotiated version is the highest that both sides support", () => {
   const range = (protocolMin: number, protocolMax: number): Hello => ({ ...hello, protocolMin, protocolMax });
   assert.equal(commonProtocol(range(1, 3), range(2, 5)), 3);
   assert.equal(commonProtocol(range(2, 5), range(1, 3)), 3);
@@ -71,7 +71,7 @@ test("the common version is the highest that both speak", () => {
   assert.equal(commonProtocol(range(1, 2), range(3, 4)), undefined);
 });
 
-test("an answer may be long", () => {
+test("a response can be large", () => {
   const bytes = new Uint8Array(1 << 20).fill(7);
   assert.deepEqual(decodeControl(encodeAnswer(bytes)), { kind: "answer", bytes });
 });

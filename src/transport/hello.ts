@@ -1,10 +1,9 @@
 /**
- * The frames of the link itself, which use the control lane: the two hellos of the handshake, a
- * refusal, ping and pong, and a question of somebody who is no member yet.
+ * Control frames of a peer connection: the two handshake frames, a rejection, ping and pong, and a
+ * one-off request from a node that is not a member yet.
  *
- * The layout of hello and refusal is the same in every version of the protocol, because the
- * version is negotiated with them. A later version can add fields: bytes behind the known ones are
- * ignored.
+ * Handshake and rejection frames have the same layout in every protocol version, because they
+ * negotiate the version. Later versions can append fields, since trailing bytes are ignored.
  */
 import { decodeText, encodeText } from "../host/text.ts";
 import { isCount } from "../core/count.ts";
@@ -12,21 +11,22 @@ import { isMemberId } from "../core/raft/configuration-codec.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Hello } from "./transport.ts";
 
-/** Tells which of a member's two connections this is. */
+/** Which of a member's two connections this is. */
 export type LinkPurpose = "consensus" | "snapshot";
 
 /** A decoded control frame. */
 export type ControlFrame =
-  /** `wanted` is the member that the sender wants to reach, if it has dialled. */
+  /** `wanted` is the member that the sender is trying to reach, if it dialed. */
   | { readonly kind: "hello"; readonly purpose: LinkPurpose; readonly hello: Hello; readonly wanted?: MemberId }
   | { readonly kind: "refusal"; readonly reason: string }
   /**
-   * Instead of a hello, a connection may begin with one question. Its answer ends the connection.
+   * A connection may start with a single request instead of a handshake. The response ends the
+   * connection.
    */
   | { readonly kind: "question" | "answer"; readonly bytes: Uint8Array }
   | { readonly kind: "ping" }
   | { readonly kind: "pong" }
-  /** A frame of a later version. It is ignored after the handshake. */
+  /** A frame from a later version. Ignored after the handshake. */
   | { readonly kind: "unknown" };
 
 const HELLO = 1;
@@ -35,16 +35,16 @@ const PING = 3;
 const PONG = 4;
 const QUESTION = 5;
 const ANSWER = 6;
-/** The text "d-eng" and the number of the layout. Other protocols do not begin like this. */
+/** "d-eng" followed by the layout version. No other protocol starts this way. */
 const MAGIC = [0x64, 0x2d, 0x65, 0x6e, 0x67, 0x01] as const;
 const PURPOSES: readonly LinkPurpose[] = ["consensus", "snapshot"];
 const FIXED_BYTES = 40;
 const TEXT_BYTES_MAX = 4096;
-/** The length of a member's id as a text. */
+/** Length of a member ID as text. */
 const ID_BYTES = 16;
 const REASON_LENGTH_MAX = 1000;
 
-/** Encodes a hello. Throws RangeError if one of its texts is longer than 4,096 bytes. */
+/** Encodes a handshake. Throws RangeError if one of its strings exceeds 4,096 bytes. */
 export function encodeHello(hello: Hello, purpose: LinkPurpose, wanted?: MemberId): Uint8Array {
   const known = [hello.clusterId, hello.memberId, hello.incarnation, hello.name, hello.peerAddress];
   const texts = [...known, ...(wanted === undefined ? [] : [wanted])].map((text) => encodeText(text));
@@ -72,7 +72,7 @@ export function encodeHello(hello: Hello, purpose: LinkPurpose, wanted?: MemberI
   return bytes;
 }
 
-/** Encodes a refusal. A reason of more than 1,000 characters is cut. */
+/** Encodes a rejection, truncating the reason to 1,000 characters. */
 export function encodeRefusal(reason: string): Uint8Array {
   return encodeBody(REFUSAL, encodeText(reason.slice(0, REASON_LENGTH_MAX)));
 }
@@ -95,7 +95,7 @@ export function encodeAnswer(answer: Uint8Array): Uint8Array {
 export const PING_BODY: Uint8Array = Uint8Array.of(PING);
 export const PONG_BODY: Uint8Array = Uint8Array.of(PONG);
 
-/** Decodes a control frame. Returns undefined if no version of the protocol has such a frame. */
+/** Decodes a control frame. Returns undefined if it is invalid in every protocol version. */
 export function decodeControl(body: Uint8Array): ControlFrame | undefined {
   switch (body[0]) {
     case undefined:
@@ -105,7 +105,7 @@ export function decodeControl(body: Uint8Array): ControlFrame | undefined {
     case REFUSAL: {
       const text = decodeText(body.subarray(1));
       if (text === undefined) return undefined;
-      // The text will be shown to people. So it must be a single line, and not too long.
+      // The text is shown to users, so keep it to one line of limited length.
       return { kind: "refusal", reason: text.replace(/[\p{Cc}\p{Zl}\p{Zp}]/gu, " ").slice(0, REASON_LENGTH_MAX) };
     }
     case PING:
@@ -141,7 +141,7 @@ function decodeHello(body: Uint8Array): ControlFrame | undefined {
   if (protocolMin > protocolMax || !isCount(featureLevel) || !isCount(bootId) || !(electionTimeoutMs >= 0)) return undefined;
   const texts: string[] = [];
   let at = FIXED_BYTES;
-  // The hello of version 0.1 ends before the fifth text.
+  // The version 0.1 handshake ends before the fifth string.
   while (texts.length < (at === body.byteLength ? 4 : 5)) {
     if (body.byteLength - at < 2) return undefined;
     const length = view.getUint16(at, true);

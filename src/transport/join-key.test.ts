@@ -21,7 +21,7 @@ async function pair(
 
 const failure = (member: TestMember, peer: TestMember): string => member.transport.linkCondition(peer.id)?.lastFailure ?? "";
 
-test("members talk in each step of a change of their join key", SOON, async (t) => {
+test("members communicate at each step of a join key rotation", SOON, async (t) => {
   const steps = [[OLD], [OLD, NEW], [NEW, OLD], [NEW], [NEW]];
   for (let step = 1; step < steps.length; step++) {
     const [a, b] = await pair(t, { joinKeys: steps[step - 1]! }, { joinKeys: steps[step]! });
@@ -31,7 +31,7 @@ test("members talk in each step of a change of their join key", SOON, async (t) 
   }
 });
 
-test("nobody without the join key gets a link, whichever side dials", SOON, async (t) => {
+test("no connection is established without the join key, whichever side dials", SOON, async (t) => {
   for (const other of [{ joinKeys: [NEW] }, MEMBER_TLS, { ...MEMBER_TLS, rejectUnauthorized: false }, undefined]) {
     const [member, stranger] = await pair(t, { joinKeys: [OLD] }, other);
     await eventually(

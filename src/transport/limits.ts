@@ -1,54 +1,54 @@
-/**
- * The bounds and waiting times of a transport. Those that a caller does not set have the values of
- * TRANSPORT_LIMITS.
- */
+/** Transport limits and timeouts. Unset ones default to TRANSPORT_LIMITS. */
 export interface TransportLimits {
-  /** The longest body of a frame. A longer one is not sent. A link that receives one is closed. */
+  /** Maximum frame body size. A larger frame is not sent, and receiving one closes the connection. */
   readonly frameBytesMax: number;
   /**
-   * The bounds on the bytes that wait for one peer on each lane. They include bytes that the
-   * operating system has not taken yet.
+   * Per-peer limits on the bytes queued in each lane, including bytes that the kernel has not
+   * accepted yet.
    */
   readonly urgentBytesMax: number;
   readonly bulkBytesMax: number;
   readonly snapshotBytesMax: number;
   /**
-   * The bound on bytes that were given to a socket and that the operating system has not taken
-   * yet. Urgent frames cannot overtake these bytes.
+   * Limit on bytes written to a socket that the kernel has not accepted yet. Urgent frames cannot
+   * overtake these bytes.
    */
   readonly socketBytesMax: number;
-  /** The longest frame that is accepted during the handshake. */
+  /** Maximum frame size during the handshake. */
   readonly handshakeFrameBytesMax: number;
-  /** The time from the beginning of a connection to the end of its handshake. */
+  /** Timeout from the start of a connection to the end of its handshake. */
   readonly handshakeTimeoutMs: number;
   /**
    * How many accepted connections may be in their handshake. If there is one more, the oldest
    * from the busiest source is closed.
    */
   readonly strangersMax: number;
-  /** How many accepted connections may have finished their handshake. */
+  /** Maximum number of inbound connections that have completed their handshake. */
   readonly acceptedMax: number;
   /**
-   * The waiting time after the first failed dial. It doubles with each further failure, up to the
-   * maximum. Half of it is random.
+   * Backoff after the first failed dial. It doubles with each further failure, up to the maximum.
+   * Half of it is jitter.
    */
   readonly backoffMinMs: number;
   readonly backoffMaxMs: number;
-  /** The waiting time after a refusal by either side. */
+  /** Backoff after a rejection by either side. */
   readonly backoffRefusedMs: number;
-  /** The interval at which links are checked. Each time, the dialling side sends a ping. */
+  /**
+   * The keepalive interval (one beat). On each beat, connections are checked and the dialing side
+   * sends a ping.
+   */
   readonly beatMs: number;
   /**
-   * After how many beats a link is closed, if no byte came from the other side, or if bytes wait
-   * and the operating system takes none.
+   * Beats after which a connection is closed if nothing was received, or if bytes are queued and
+   * the kernel accepts none.
    */
   readonly beatsSilentMax: number;
   /**
-   * After how many such beats a link is closed that carries a snapshot. The snapshot fills every
-   * buffer on the way, so answers take longer.
+   * The same limit for a connection that carries a snapshot, which fills every buffer on the path
+   * and delays responses.
    */
   readonly beatsSilentSnapshotMax: number;
-  /** After how many beats without use a connection for snapshots is closed. */
+  /** Idle beats after which a snapshot connection is closed. */
   readonly beatsIdleMax: number;
 }
 

@@ -21,7 +21,7 @@ async function dial(t: TestContext, member: TestMember): Promise<RawPeer> {
   return peer;
 }
 
-test("garbage from a stranger closes only that connection", SOON, async (t) => {
+test("garbage from an unauthenticated client closes only that connection", SOON, async (t) => {
   const a = await open(t, 1);
   const friend = await dial(t, a);
   friend.sayHello(helloOf(2));
@@ -52,7 +52,7 @@ test("garbage from a stranger closes only that connection", SOON, async (t) => {
   assert.equal(friend.closed, false);
 });
 
-test("a connection that sends no hello in time is closed", SOON, async (t) => {
+test("a connection that sends no handshake in time is closed", SOON, async (t) => {
   const clock = new ManualClock();
   const a = await open(t, 1, { clock });
   const silent = await dial(t, a);
@@ -70,7 +70,7 @@ test("a connection that sends no hello in time is closed", SOON, async (t) => {
   assert.equal(a.transport.connections.strangers, 0);
 });
 
-test("the number of strangers is bounded, and they cannot keep a member out", SOON, async (t) => {
+test("unauthenticated connections are limited and cannot lock out a member", SOON, async (t) => {
   const a = await open(t, 1, { limits: { strangersMax: 8 } });
   const b = await open(t, 2);
   const crowd: RawPeer[] = [];
@@ -101,7 +101,7 @@ test("idle connections do not displace a member whose handshake is in flight", S
   assert.equal(member.controls[0]?.kind, "hello");
 });
 
-test("connections of accepted members are bounded too", SOON, async (t) => {
+test("connections from accepted members are also limited", SOON, async (t) => {
   const a = await open(t, 1, { limits: { acceptedMax: 3 } });
   const peers: RawPeer[] = [];
   for (let number = 2; number < 6; number += 1) {
@@ -117,7 +117,7 @@ test("connections of accepted members are bounded too", SOON, async (t) => {
   assert.equal(a.transport.connections.accepted, 3);
 });
 
-test("a refused connection that the other side does not close is closed after a while", SOON, async (t) => {
+test("a rejected connection that the peer does not close is closed after a delay", SOON, async (t) => {
   const clock = new ManualClock();
   const a = await open(t, 1, { clock });
   a.judge = () => "no";
@@ -133,7 +133,7 @@ test("a refused connection that the other side does not close is closed after a 
   assert.equal(a.transport.connections.strangers, 0);
 });
 
-test("a new connection replaces the older one of the same member and purpose only", SOON, async (t) => {
+test("a new connection replaces only the older one with the same member and purpose", SOON, async (t) => {
   const a = await open(t, 1);
   const older = await dial(t, a);
   older.sayHello(helloOf(2));
@@ -151,7 +151,7 @@ test("a new connection replaces the older one of the same member and purpose onl
   await a.until(() => a.received.length === 2);
 });
 
-test("a frame on the wrong lane, or a second hello, closes the connection", SOON, async (t) => {
+test("a frame on the wrong lane, or a second handshake, closes the connection", SOON, async (t) => {
   const a = await open(t, 1);
   const wrong: readonly (readonly ["consensus" | "snapshot", (peer: RawPeer) => void])[] = [
     ["consensus", (peer) => peer.say("snapshot", Uint8Array.of(1))],
@@ -171,7 +171,7 @@ test("a frame on the wrong lane, or a second hello, closes the connection", SOON
   assert.equal(a.transport.connections.accepted, 0);
 });
 
-test("control frames of a later version are ignored", SOON, async (t) => {
+test("control frames from a later version are ignored", SOON, async (t) => {
   const a = await open(t, 1);
   const peer = await dial(t, a);
   peer.sayHello(helloOf(2));
@@ -182,7 +182,7 @@ test("control frames of a later version are ignored", SOON, async (t) => {
   assert.equal(peer.controls[1]?.kind, "pong");
 });
 
-test("a peer that sends pings and reads no answers cannot fill the memory", SOON, async (t) => {
+test("a peer that sends pings without reading the replies cannot exhaust memory", SOON, async (t) => {
   const a = await open(t, 1);
   const peer = await dial(t, a);
   peer.sayHello(helloOf(2));
@@ -194,11 +194,11 @@ test("a peer that sends pings and reads no answers cannot fill the memory", SOON
   await a.until(() => a.received.length === 1);
   peer.socket.resume();
   await turns(100);
-  // There are 200,000 pings. All pings of one turn get one answer, and at most one answer waits.
+  // Of the 200,000 pings, those in one iteration share a reply, and at most one reply is queued.
   assert.ok(peer.controls.length < 20_000, `${peer.controls.length} answers`);
 });
 
-test("frames of full size are taken once the handshake is over, and larger ones are not", SOON, async (t) => {
+test("full-size frames are accepted after the handshake, and larger ones are not", SOON, async (t) => {
   const a = await open(t, 1, { limits: { frameBytesMax: 1 << 20 } });
   const peer = await dial(t, a);
   peer.sayHello(helloOf(2));

@@ -1,10 +1,8 @@
 /**
- * The listening side of the links: it accepts the connections of other members, on which this
- * member receives.
+ * Accepts inbound peer connections, on which this member receives.
  *
- * Until a connection has sent a hello that is accepted, it counts as a stranger's. Strangers get
- * few resources: their number is bounded, they have little time, and only small frames are
- * accepted from them.
+ * A connection is unauthenticated until its handshake is accepted, and gets few resources until
+ * then: the number of such connections, their lifetime and their frame size are all limited.
  */
 import { createServer, type Server, type Socket } from "node:net";
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
@@ -31,42 +29,36 @@ import {
 import { socketProblem } from "./socket-problem.ts";
 import type { Hello, Lane, RefusedCaller } from "./transport.ts";
 
-/** The events that a listener reports to its transport. */
+/** Events that a listener reports to its transport. */
 export interface ListenerEvents {
   onFrame(from: MemberId, lane: Lane, frame: Uint8Array): void;
-  /**
-   * Called when the hello of a member was accepted. `ip` is the address from which it has called,
-   * if it has one.
-   */
+  /** Called when a member's handshake is accepted. `ip` is its source address, if it has one. */
   onAccepted(hello: Hello, ip: string | undefined): void;
   /**
-   * Answers somebody who is no member. `isTrusted` says that the asker has shown a certificate of
-   * the members' authority or the join key, or is on this machine.
+   * Responds to a non-member. `isTrusted` means that the requester presented the join key or a
+   * certificate from the members' CA, or is on this machine.
    */
   onQuestion(question: Uint8Array, isTrusted: boolean): Uint8Array | undefined;
-  /** Called when a member has refused the hello of this one. */
+  /** Called when a member rejects this member's handshake. */
   onRefused(member: MemberId, reason: string): void;
   onRefusedCaller(caller: RefusedCaller): void;
 }
 
-/**
- * This side waits longer than the dialling side before it closes a silent connection, because the
- * dialling side sends the pings.
- */
+/** The accepting side tolerates silence for longer than the dialing side, which sends the pings. */
 const ACCEPTED_PATIENCE = 3;
-/** The part of a refused certificate's subject that is told. */
+/** A rejected certificate's subject is truncated to this length in reports. */
 const SUBJECT_MAX = 200;
 
-/** A connection during its handshake. */
+/** A connection that is still handshaking. */
 interface Stranger {
   readonly socket: Socket;
   connection: PeerConnection | undefined;
   timer: Timer | undefined;
-  /** Identifies the connection when its TLS handshake is finished. */
+  /** Identifies the connection once its TLS handshake completes. */
   readonly key: string;
 }
 
-/** A connection after its handshake. */
+/** A connection that has completed its handshake. */
 interface Accepted {
   readonly connection: PeerConnection;
   readonly member: MemberId;
@@ -89,17 +81,15 @@ function victimOf(strangers: ReadonlySet<Stranger>): Stranger {
   return [...groups.values()].reduce((largest, group) => (group.length > largest.length ? group : largest))[0]!;
 }
 
-/** Accepts connections at any number of places. */
+/** Accepts connections on any number of addresses. */
 export class Listener {
   readonly #context: LinkContext;
   readonly #events: ListenerEvents;
   readonly #servers: Server[] = [];
-  /**
-   * This server does not listen. Accepted connections are handed to it for their TLS handshake.
-   */
+  /** Does not listen. Accepted connections are handed to it for the TLS handshake. */
   readonly #tlsServer: TlsServer | undefined;
   #tls: LinkSecurity | undefined;
-  /** The strangers, oldest first. */
+  /** Unauthenticated connections, oldest first. */
   readonly #strangers = new Set<Stranger>();
   readonly #strangersByKey = new Map<string, Stranger>();
   readonly #accepted = new Set<Accepted>();
@@ -114,7 +104,7 @@ export class Listener {
       this.#tlsServer = createTlsServer(options, (socket) => this.#onSecure(socket));
       this.#tlsServer.on("tlsClientError", (error: NodeJS.ErrnoException, socket) => {
         const problem = "joinKeys" in tls ? "it has not shown the join key" : socketProblem(error);
-        // Many programs connect only to see whether somebody listens.
+        // Many programs connect only to probe the port.
         if (error.code?.startsWith("ERR_SSL") === true) this.#tellRefused(socket, problem);
         socket.destroy();
       });
@@ -122,14 +112,14 @@ export class Listener {
   }
 
   /**
-   * Listens at a further place. Resolves with the place and its port. Rejects with IN_USE, or with
-   * INVALID_ARGUMENT if the address does not belong to this machine or is not allowed.
+   * Listens on an additional address, and resolves with it and its bound port. Rejects with IN_USE,
+   * or with INVALID_ARGUMENT if the address is not local or not allowed.
    */
   async listen(place: MemberPlace): Promise<MemberPlace> {
     const at = formatMemberPlaces([place]);
     try {
-      // Without "exclusive", a process of node:cluster would share the port with the other
-      // processes, and a link could end at any of them.
+      // Without "exclusive", a node:cluster process would share the port with its siblings, and a
+      // peer connection could land on any of them.
       const { servers, port } = await listenAt(() => this.#createServer("path" in place), place, { exclusive: true });
       this.#servers.push(...servers);
       return "path" in place ? place : { ...place, port };
@@ -149,18 +139,18 @@ export class Listener {
     }
   }
 
-  /** `isLocal` is true for a socket in the file system, whose connections have no port. */
+  /** `isLocal` is true for a Unix domain socket, whose connections have no port. */
   #createServer(isLocal: boolean): Server {
     const options = { noDelay: true, keepAlive: true, keepAliveInitialDelay: KEEP_ALIVE_MS };
     return createServer(options, (socket) => this.#onConnection(socket, isLocal));
   }
 
-  /** The numbers of connections during and after their handshake. */
+  /** Numbers of handshaking and established connections. */
   get counts(): { readonly strangers: number; readonly accepted: number } {
     return { strangers: this.#strangers.size, accepted: this.#accepted.size };
   }
 
-  /** Sets the certificates for later connections. */
+  /** Sets the certificates for new connections. */
   setTls(tls: TlsConfig): void {
     this.#tlsServer?.setSecureContext(contextOptions(tls));
     this.#tls = tls;
@@ -182,7 +172,7 @@ export class Listener {
   }
 
   #onConnection(socket: Socket, isLocal: boolean): void {
-    // Without a listener for errors, Node.js would throw them at the process.
+    // Without an error listener, Node.js would raise an uncaught exception.
     socket.on("error", () => {});
     const key = `${socket.remoteAddress}|${socket.remotePort}`;
     if (this.#closed || (socket.remotePort === undefined && !isLocal)) {
@@ -225,8 +215,8 @@ export class Listener {
       onFrame: (lane, body) => {
         if (accepted === undefined) {
           accepted = this.#onFirstFrame(stranger, connection, lane, body);
-          // The event that told of the acceptance may have closed the connection. `accepted` was
-          // not set yet when onClosed ran.
+          // The acceptance callback may have closed the connection, and `accepted` was not set yet
+          // when onClosed ran.
           if (accepted !== undefined && connection.isClosed) this.#accepted.delete(accepted);
         } else this.#onFrame(accepted, lane, body);
       },
@@ -254,14 +244,14 @@ export class Listener {
     const refusal = this.#judge(control.hello, control.wanted);
     if (connection.isClosed) return undefined;
     if (refusal !== undefined) {
-      // The connection remains a stranger's, so its time is bounded.
+      // The connection stays unauthenticated, so the handshake timeout still applies.
       connection.refuse(refusal);
       return undefined;
     }
     this.#forget(stranger);
     const { purpose, hello } = control;
     const accepted: Accepted = { connection, member: hello.memberId, purpose };
-    // The other side dials again only after it has given up its earlier connection.
+    // A peer redials only after abandoning its previous connection.
     for (const older of this.#accepted) {
       if (older.member === accepted.member && older.purpose === purpose) older.connection.close("replaced by a newer connection");
     }
@@ -278,14 +268,14 @@ export class Listener {
     if (hello.memberId === own.memberId) return `a process with the same member id has dialled ${own.name}`;
     if (this.#accepted.size >= this.#context.limits.acceptedMax) return `${own.name} has too many connections`;
     const refusal = protocolRefusal(own, hello) ?? this.#context.judge(hello);
-    // The caller must not take this refusal for that of the member that it wanted. But a member of
-    // another cluster may say so, because its id tells the caller nothing.
+    // The dialer must not mistake this rejection for one from the member that it wanted. A member
+    // of another cluster may still say so, because its ID means nothing to the dialer.
     return refusal?.startsWith("cluster:") === true ? refusal : (this.#refuseMisdialled(wanted) ?? refusal);
   }
 
   /**
-   * The address of another member has led here. If this connection were accepted, it would replace
-   * the one that the other side has to this member.
+   * Rejects a dial that was meant for another member. Accepting it would replace the dialer's real
+   * connection to this member.
    */
   #refuseMisdialled(wanted: MemberId | undefined): string | undefined {
     const { memberId, name } = this.#context.hello();
@@ -323,7 +313,7 @@ export class Listener {
     if (!this.#strangers.has(stranger)) return;
     this.#forget(stranger);
     if (stranger.connection !== undefined) stranger.connection.close(reason);
-    // With TLS, this socket no longer has its handle. Destroying it ends the encrypted socket too.
+    // With TLS, this socket no longer owns its handle. Destroying it also closes the TLS socket.
     stranger.socket.destroy();
   }
 

@@ -33,8 +33,7 @@ const configurations: fc.Arbitrary<Configuration> = fc
       promotable,
     });
     const incoming = at("incoming", "both");
-    // A joint configuration always has new voters. If there are none, the old ones become the
-    // voters.
+    // A joint configuration always has new voters. If none were generated, use the old ones.
     const old = at("outgoing", "both", "next");
     const outgoing = incoming.length > 0 ? old : [];
     return {
@@ -127,12 +126,12 @@ function body(message: Message): Uint8Array {
   return new Uint8Array(Buffer.concat(encodeRaftMessage(message)));
 }
 
-/** Objects made by fast-check have no prototype, but decoded ones have. */
+/** Objects from fast-check have no prototype, but decoded ones do. */
 function plain(message: unknown): unknown {
   return structuredClone(message);
 }
 
-test("every message is decoded unchanged", () => {
+test("every message round-trips", () => {
   fc.assert(
     fc.property(messages, (message) => {
       const bytes = body(message);
@@ -143,7 +142,7 @@ test("every message is decoded unchanged", () => {
   );
 });
 
-test("the sender is the member that the link names", () => {
+test("the sender is the member that the connection identifies", () => {
   const bytes = body({ kind: "TimeoutNow", from: "1".repeat(16), to: "2".repeat(16), term: 3 });
   assert.deepEqual(decodeRaftMessage(bytes, ends), { kind: "TimeoutNow", ...ends, term: 3 });
 });
@@ -162,12 +161,12 @@ test("records are sent without a copy and received as views", () => {
   );
 });
 
-test("a body that is too short or too long is refused", () => {
+test("a body that is too short or too long is rejected", () => {
   fc.assert(
     fc.property(messages, fc.nat(), (message, seed) => {
       const bytes = body(message);
       const short = bytes.subarray(0, seed % bytes.byteLength);
-      // A heartbeat without its last field is one of feature level 1.
+      // A heartbeat without its last field is a feature level 1 heartbeat.
       const isOfFirstLevel = message.kind === "Heartbeat" && short.byteLength === bytes.byteLength - 8;
       assert.equal(decodeRaftMessage(short, ends)?.kind, isOfFirstLevel ? "Heartbeat" : undefined);
       assert.equal(decodeRaftMessage(new Uint8Array([...bytes, 0]), ends), undefined);
@@ -176,7 +175,7 @@ test("a body that is too short or too long is refused", () => {
   );
 });
 
-test("any bytes give either a well-formed message or undefined, and never an exception", () => {
+test("arbitrary bytes yield a well-formed message or undefined, and never throw", () => {
   const hostile = fc.oneof(
     fc.uint8Array({ maxLength: 200 }),
     fc
@@ -203,14 +202,14 @@ test("any bytes give either a well-formed message or undefined, and never an exc
           before = next;
         }
       }
-      // A message that was understood must be decoded in the same way again.
+      // A message that decodes must round-trip.
       assert.deepEqual(decodeRaftMessage(body(message), ends), message);
     }),
     { numRuns: 3000 },
   );
 });
 
-test("entries with a gap, a term or clock that goes back, or a term ahead of the sender's are refused", () => {
+test("entries with a gap, a decreasing term or clock, or a term ahead of the sender's are rejected", () => {
   const fields = { index: 8, term: 3, clockMs: 10, kind: "command" as const };
   const first = entry(fields, Uint8Array.of(1));
   const append = (...entries: readonly Entry[]): Message => ({
@@ -230,7 +229,7 @@ test("entries with a gap, a term or clock that goes back, or a term ahead of the
   assert.equal(decodeRaftMessage(body(append(entry({ ...fields, term: 1 }, Uint8Array.of()))), ends), undefined);
 });
 
-test("numbers that are not whole, safe and non-negative are refused", () => {
+test("numbers that are not non-negative safe integers are rejected", () => {
   for (const bad of [-1, 0.5, Number.NaN, Number.POSITIVE_INFINITY, 2 ** 53]) {
     for (const field of ["term", "commitIndex", "round", "clockMs"]) {
       const message = {
@@ -248,7 +247,7 @@ test("numbers that are not whole, safe and non-negative are refused", () => {
   }
 });
 
-test("an unknown type, version, flag or filler byte is refused", () => {
+test("an unknown type, version, flag or padding byte is rejected", () => {
   const bytes = body({ kind: "Heartbeat", ...ends, term: 1, commitIndex: 1, leaderCommitIndex: 1, round: 1, clockMs: 1 });
   const changed = (place: number, value: number): Uint8Array => bytes.map((byte, i) => (i === place ? value : byte));
   assert.notEqual(decodeRaftMessage(bytes, ends), undefined);
@@ -268,7 +267,7 @@ test("an unknown type, version, flag or filler byte is refused", () => {
   }
 });
 
-test("an offer whose configuration is malformed, or could not be in force, is refused", () => {
+test("an offer with a malformed or impossible configuration is rejected", () => {
   const member = (memberId: string): MemberRecord => ({
     id: memberId,
     name: "n",
@@ -291,8 +290,8 @@ test("an offer whose configuration is malformed, or could not be in force, is re
   const fields = bytes.byteLength - encodeConfiguration(configuration).byteLength;
   assert.notEqual(decodeRaftMessage(bytes, ends), undefined);
   assert.equal(decodeRaftMessage(bytes.subarray(0, fields), ends), undefined);
-  // The first change is in the version. The others are in the id of the first voter, so that the
-  // list has an unknown or a repeated member.
+  // The first change corrupts the version. The others corrupt the first voter's ID, giving the list
+  // an unknown or duplicate member.
   for (const place of [fields, fields + 4, fields + 11]) {
     assert.equal(
       decodeRaftMessage(

@@ -1,14 +1,13 @@
 /**
- * The messages of consensus as bodies of frames.
+ * Encodes Raft messages as frame bodies.
  *
- * A body begins with sixteen bytes that are the same for all kinds: type, version, flags, five
- * zeros, and the term. The types of messages are 1 to 31; higher ones belong to the node. Then the
- * fields of the kind follow. Numbers are little-endian doubles that must hold whole numbers. The
- * sender is not in the bytes, because the link knows it. The entries of AppendEntries are the same
- * records as in the log.
+ * Every body starts with the same sixteen bytes: type, version, flags, five zeros and the term.
+ * Message types are 1 to 31, and higher ones belong to the node. The type's own fields follow.
+ * Numbers are little-endian doubles that must hold integers. The sender is not encoded, because the
+ * connection identifies it. AppendEntries carries the same entry records as the log.
  *
- * Decoding never throws. The result is a well-formed message or undefined. Raft decides whether
- * the message makes sense.
+ * Decoding never throws: it returns a well-formed message or undefined. Semantic validation is left
+ * to Raft.
  */
 import { FEATURE_LEVEL, MEMBERS_LEVEL } from "../core/levels.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
@@ -16,11 +15,11 @@ import { decodeConfiguration, encodeConfiguration } from "../core/raft/configura
 import { decodeEntry, type Entry } from "../core/raft/entry.ts";
 import type { Message } from "../core/raft/message.ts";
 
-/** The highest type of a message. A body whose first byte is higher is a frame of the node. */
+/** The highest Raft message type. A body with a higher first byte is a node frame. */
 export const MESSAGE_TYPE_MAX = 31;
 const MESSAGE_VERSION = 1;
 
-/** The member at the other end of the link, and the one that reads the message. */
+/** The member at the other end of the connection, and the one that reads the message. */
 export interface MessageEnds {
   readonly from: MemberId;
   readonly to: MemberId;
@@ -45,15 +44,15 @@ const FLAG_TRANSFER = 2;
 const FLAG_YES = 4;
 
 /**
- * Fields are written here, and then copied. V8 keeps a short array inside its heap, but a view of
- * it would force it out, which takes longer than all the rest.
+ * Fields are written here and then copied. V8 keeps a small array on its heap, and creating a view
+ * of it would force it off-heap, which costs more than the rest of the encoding.
  */
 const scratchBytes = new Uint8Array(HEADER_BYTES + 4 * 8);
 const scratchView = new DataView(scratchBytes.buffer);
 
 /**
- * Returns the parts of the body in order. The fields are new bytes. The records of entries follow
- * without a copy. `featureLevel` is that of the cluster.
+ * Returns the parts of the body in order: newly allocated fields, followed by the entry records
+ * without copying. `featureLevel` is the cluster's.
  */
 export function encodeRaftMessage(message: Message, featureLevel: number = FEATURE_LEVEL): readonly Uint8Array[] {
   switch (message.kind) {
@@ -108,13 +107,12 @@ function encodeFields(message: Message, flags: number, fields: number, a = 0, b 
 }
 
 /**
- * Decodes a body. Entries are views of `body`. Returns undefined in these cases:
+ * Decodes a body. Entries are views of `body`. Returns undefined if:
  *
- * * The type or the version is unknown, or the body is too short or too long.
- * * It has a flag that its kind does not have.
- * * A number is not whole, is negative, or is too large to be exact.
- * * The entries do not continue from prevLogIndex without a gap, or their terms or lease clocks go
- *   back.
+ * * The type or version is unknown, or the body is too small or too large.
+ * * It has a flag that its type does not define.
+ * * A number is fractional, negative, or too large to be exact.
+ * * The entries are not contiguous from prevLogIndex, or their terms or lease clocks decrease.
  */
 export function decodeRaftMessage(body: Uint8Array, ends: MessageEnds): Message | undefined {
   if (body.byteLength < HEADER_BYTES || body[1] !== MESSAGE_VERSION) return undefined;
@@ -190,7 +188,7 @@ export function decodeRaftMessage(body: Uint8Array, ends: MessageEnds): Message 
       if (body.byteLength < HEADER_BYTES + 24 || flags !== 0) return undefined;
       const lastIncludedIndex = readCount(view, 16);
       const lastIncludedTerm = readCount(view, 24);
-      // The lease clock of a snapshot may have fractions of a millisecond.
+      // A snapshot's lease clock may have fractional milliseconds.
       const clockMs = view.getFloat64(32, true);
       if (lastIncludedIndex < 0 || lastIncludedTerm < 0 || !(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER))
         return undefined;
@@ -204,12 +202,12 @@ export function decodeRaftMessage(body: Uint8Array, ends: MessageEnds): Message 
   }
 }
 
-/** Tells whether the body has exactly this many fields and only these flags. */
+/** Returns whether the body has exactly this many fields and only these flags. */
 function hasShape(body: Uint8Array, fields: number, flagsKnown: number): boolean {
   return body.byteLength === HEADER_BYTES + fields * 8 && ((body[2] as number) & ~flagsKnown) === 0;
 }
 
-/** Returns the number, or -1 if it is not whole, is negative, or is too large to be exact. */
+/** Returns the number, or -1 if it is fractional, negative, or too large to be exact. */
 function readCount(view: DataView, offset: number): number {
   const value = view.getFloat64(offset, true);
   // Adding 0 turns -0 into 0.
@@ -225,7 +223,7 @@ interface Expected {
 }
 
 function decodeEntries(body: Uint8Array, offset: number, expected: Expected): readonly Entry[] | undefined {
-  // `count` may be any number. The loop ends with the body, because each entry needs bytes of it.
+  // `count` is untrusted, but the loop is bounded because each entry consumes bytes of the body.
   let at = offset;
   let term = expected.prevLogTerm;
   let clockMs = 0;

@@ -1,14 +1,14 @@
 /**
- * A connection that this member dials and keeps open. For consensus it is dialled from the
- * beginning, for snapshots when there is something to send.
+ * An outbound peer connection, which this member dials and keeps open. The consensus connection is
+ * dialed at startup, and the snapshot connection on demand.
  *
- * Only the side that has dialled sends messages. So each direction between two members fails and
- * recovers by itself, and it does no harm if both members dial at the same time.
+ * Only the dialing side sends messages, so each direction between two members fails and recovers
+ * independently, and simultaneous dials are harmless.
  *
  *   idle -> dialling -> up -> waiting -> dialling -> ...
  *
- * The state "dialling" ends when both hellos were accepted, or in "waiting". The state "waiting"
- * ends after some time, or when the peer shows that it is there (nudge). For snapshots it ends in
+ * "dialling" ends in "up" once both handshakes are accepted, and otherwise in "waiting". "waiting"
+ * ends after a backoff, or when the peer shows that it is alive (nudge). For snapshots, it ends in
  * "idle".
  */
 import { isIP } from "node:net";
@@ -26,7 +26,7 @@ import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.t
 import type { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane } from "./transport.ts";
 
-/** All links of a transport share this context. */
+/** Context shared by all of a transport's connections. */
 export interface LinkContext {
   readonly clock: Clock;
   readonly random: Random;
@@ -36,71 +36,71 @@ export interface LinkContext {
   judge(hello: Hello): string | undefined;
   /** Returns undefined if the member is not a peer. */
   meter(member: MemberId): TrafficMeter | undefined;
-  /** Returns the present certificates, or undefined if links are not encrypted. */
+  /** Returns the current certificates, or undefined if peer connections are not encrypted. */
   tls(): DialTls | undefined;
-  /** Places at which any of the members may be. */
+  /** Addresses at which any of the members may be found. */
   readonly hints: readonly MemberPlace[];
-  /** Returns the last call of the member, if there was one. */
+  /** Returns the member's last inbound dial, if there was one. */
   lastCall(member: MemberId): PeerCall | undefined;
 }
 
-/** Holds what a peer has told of itself when it dialled this member. */
+/** What a peer revealed about itself when it dialed this member. */
 export interface PeerCall {
-  /** The address from which it has called. A socket in the file system has none. */
+  /** Its source address. A Unix domain socket has none. */
   readonly ip: string | undefined;
-  /** Where it says that others reach it. */
+  /** Its advertised peer addresses. */
   readonly places: readonly MemberPlace[];
 }
 
-/** How long the first dial back to a caller may take that is not where it should be. */
+/** Timeout for the first dial back to a peer that connected from an unexpected address. */
 const CALL_BACK_MS = 1_000;
 
-/** The events that a link reports to its transport. */
+/** Events that an outbound connection reports to its transport. */
 export interface OutgoingLinkEvents {
   onUp(hello: Hello): void;
   /** Called once after onUp. */
   onDown(reason: string): void;
   onRefused(reason: string): void;
-  /** No connection could be made, or it broke. */
+  /** The connection could not be established, or it broke. */
   onProblem(problem: string): void;
 }
 
-/** The link to one peer, for one purpose. */
+/** The outbound connection to one peer, for one purpose. */
 export class OutgoingLink {
   readonly #context: LinkContext;
   readonly #peer: MemberId;
-  /** The places of the peer, which are tried one after another. */
+  /** The peer's addresses, which are tried in sequence. */
   readonly #places: readonly MemberPlace[];
   readonly #purpose: LinkPurpose;
   readonly #events: OutgoingLinkEvents;
   #state: "idle" | "dialling" | "up" | "waiting" | "closed" = "idle";
   #connection: PeerConnection | undefined;
   #timer: Timer | undefined;
-  /** The number of failures since the last connection that lasted for at least one beat. */
+  /** Number of failures since the last connection that survived at least one beat. */
   #failures = 0;
-  /** The place of the next dial among all targets. */
+  /** Index of the next dial among all targets. */
   #attempts = 0;
   /** The target of the last dial. */
   #target: DialTarget | undefined;
   /**
-   * It is true if the last dial went to a place that only a call of the peer has shown. Somebody
-   * else may answer there. So a refusal says nothing about the peer, and the next place is tried
-   * at once.
+   * Whether the last dial went to an address known only from the peer's inbound dial. Another
+   * process may respond there, so a rejection says nothing about the peer and the next address is
+   * tried immediately.
    */
   #isGuess = false;
-  /** The boot id of the process at the other end, while the link is up. */
+  /** The boot ID of the remote process, while the connection is up. */
   #bootId = 0;
   /**
-   * The peer has called during this dial. It may have refused the dial just before, when it did not
+   * The peer dialed us during this dial. It may have rejected ours just before, when it did not
    * know this member yet.
    */
   #wasCalled = false;
-  /** Why one of the sides has refused the other during the last dial. */
+  /** Why either side rejected the other during the last dial. */
   #refusal: string | undefined;
-  /** Why none of the peer's own places can be dialled. */
+  /** Why none of the peer's own addresses can be dialed. */
   #unknown: string | undefined;
   #beatsIdle = 0;
-  /** The time of the last ping, if it is not answered yet. */
+  /** When the last ping was sent, if it is still unacknowledged. */
   #askedAt: number | undefined;
   #lastFailure: string | undefined;
   /** With optional TLS: whether the next dial uses plaintext. */
@@ -125,20 +125,17 @@ export class OutgoingLink {
     return this.#state === "up";
   }
 
-  /**
-   * Why the last dial failed or the last connection ended. It is undefined while a connection is
-   * up.
-   */
+  /** Why the last dial failed or the last connection closed. Undefined while a connection is up. */
   get lastFailure(): string | undefined {
     return this.#lastFailure;
   }
 
-  /** Sends a frame. Returns false if it was dropped; `written` is not called then. */
+  /** Sends a frame. Returns false if it was dropped, in which case `written` is not called. */
   send(lane: Lane, parts: readonly Uint8Array[], written: (() => void) | undefined): boolean {
     if (this.#purpose === "snapshot") {
       if (this.#state === "idle") this.start();
-      // Frames that are sent while the link is dialling go out when it is up. If the dial fails,
-      // they are dropped.
+      // Frames sent while dialing are queued until the connection is up, and dropped if the dial
+      // fails.
       if (this.#state === "dialling" && this.#refusal !== undefined) return false;
     } else if (this.#state !== "up") return false;
     this.#beatsIdle = 0;
@@ -153,20 +150,19 @@ export class OutgoingLink {
     return this.#connection?.queue.pendingBytes(lane) ?? 0;
   }
 
-  /** Begins to dial, unless this was called before. */
+  /** Starts dialing. Idempotent. */
   start(): void {
     if (this.#state !== "idle") return;
     this.#dial();
   }
 
   /**
-   * Reacts to a sign that the peer is there: it has just dialled this member. So there is no
-   * reason to wait longer before dialling. The peer may have moved, so the place from which it has
-   * called comes first.
+   * Cuts the backoff short, because the peer has just dialed this member and is evidently alive. It
+   * may have moved, so its source address is tried first.
    *
-   * If the peer has restarted, its `bootId` is new, and the old connection leads nowhere. It is
-   * closed at once. Otherwise this side would notice only after many seconds, because a machine
-   * that has lost power does not close its connections.
+   * A new `bootId` means that the peer has restarted and the old connection is dead, so that is
+   * closed immediately. Otherwise it would take many seconds to notice, because a machine that
+   * loses power does not close its connections.
    */
   nudge(bootId: number): void {
     if (this.#state === "up" && bootId !== this.#bootId) this.#connection?.close("the other side has restarted");
@@ -174,7 +170,7 @@ export class OutgoingLink {
     this.#dialNow();
   }
 
-  /** Ends a wait, and a dial to a place where the peer is no more. */
+  /** Ends a backoff, and aborts a dial to an address that the peer has left. */
   #dialNow(): void {
     if (this.#purpose === "snapshot") return;
     const { own, called, guessed } = this.#targets();
@@ -190,7 +186,7 @@ export class OutgoingLink {
     this.#dial();
   }
 
-  /** The addresses of a host were found, or have changed. */
+  /** Called when a host's addresses are resolved or change. */
   onResolved(host: string): void {
     if (this.#places.some((place) => "host" in place && place.host === host)) this.#dialNow();
   }
@@ -211,7 +207,7 @@ export class OutgoingLink {
     connection.beat(true, this.#purpose === "snapshot" ? limits.beatsSilentSnapshotMax : limits.beatsSilentMax);
   }
 
-  /** Closes the link for good. */
+  /** Closes the connection permanently. */
   close(reason: string): void {
     const connection = this.#connection;
     const wasUp = this.#state === "up";
@@ -223,10 +219,10 @@ export class OutgoingLink {
   }
 
   /**
-   * Returns the addresses of the peer's places. `called` has those where it is instead, going by
-   * its last call. For example, a container has started again with another address, and the name
-   * server still has the old one. `guessed` is for a peer that still names its old IP address, or
-   * that has moved together with all others.
+   * Returns the dial targets for the peer's addresses. `called` lists where its last inbound dial
+   * shows it to be instead, for example when a container has restarted with a new address and DNS
+   * still has the old one. `guessed` is for a peer that still advertises its old IP address, or
+   * that has moved together with all the others.
    */
   #targets(): Readonly<Record<"own" | "called" | "guessed", readonly DialTarget[]>> {
     const { resolver, hints } = this.#context;
@@ -323,12 +319,12 @@ export class OutgoingLink {
 
   #onHello(connection: PeerConnection, hello: Hello): void {
     const refusal = this.#judge(hello);
-    // The judge may have changed the peers.
+    // The handshake callback may have changed the peers.
     if (this.#connection !== connection || this.#state !== "dialling") return;
     if (refusal !== undefined) {
       this.#refusal = `refused by this side: ${refusal}`;
       if (!this.#isGuess) this.#lastFailure = this.#refusal;
-      // The timer of the handshake ends the wait for the other side.
+      // The handshake timer bounds the wait for the peer.
       connection.refuse(refusal);
       return;
     }
@@ -375,7 +371,7 @@ export class OutgoingLink {
     const { clock, limits, random, resolver } = this.#context;
     for (const place of this.#places) if ("host" in place) resolver.refresh(place.host);
     this.#state = "waiting";
-    // If the address was only a guess, somebody else may have answered. That says nothing about
+    // If the address was only a guess, another process may have responded, which says nothing about
     // the peer.
     const problem = this.#isGuess ? this.#unknown : reason;
     if (problem !== undefined) {
@@ -403,7 +399,7 @@ function isSameTarget(one: DialTarget, other: DialTarget | undefined): boolean {
   return one.ip === other.ip && one.port === other.port;
 }
 
-/** Returns why two members cannot talk to each other, or undefined if they can. */
+/** Returns why two members cannot communicate, or undefined if they can. */
 export function protocolRefusal(own: Hello, other: Hello): string | undefined {
   if (commonProtocol(own, other) !== undefined) return undefined;
   const range = ({ protocolMin, protocolMax }: Hello): string => `${protocolMin} to ${protocolMax}`;

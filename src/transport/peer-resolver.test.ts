@@ -22,7 +22,7 @@ function nameServer(): {
   };
 }
 
-test("addresses, localhost and the hosts file need no name server", () => {
+test("IP addresses, localhost and the hosts file need no DNS server", () => {
   const server = nameServer();
   const resolver = new PeerResolver({
     clock: new ManualClock(),
@@ -38,7 +38,7 @@ test("addresses, localhost and the hosts file need no name server", () => {
   assert.deepEqual(server.asked, []);
 });
 
-test("the hosts file is read again when a name is wanted, also if the name is new in it or gone from it", () => {
+test("the hosts file is reread when a name is requested, even if the name was added or removed", () => {
   const clock = new ManualClock();
   let hosts = "";
   let served: readonly string[] = [];
@@ -57,7 +57,7 @@ test("the hosts file is read again when a name is wanted, also if the name is ne
   assert.deepEqual(addressesWith(""), served);
 });
 
-test("a name is looked up when it is retained, refreshed in the background, and forgotten when it is released", () => {
+test("a name is resolved when retained, refreshed in the background, and forgotten when released", () => {
   const clock = new ManualClock();
   const server = nameServer();
   const resolver = new PeerResolver({ clock, ask: server.ask, refreshMs: 30_000 });
@@ -83,7 +83,7 @@ test("a name is looked up when it is retained, refreshed in the background, and 
   assert.deepEqual(resolver.addresses("a.test"), []);
 });
 
-test("a failed look-up keeps the addresses, tells the reason, and is repeated at longer and longer intervals", () => {
+test("a failed lookup keeps the addresses, reports the reason, and is retried with backoff", () => {
   const clock = new ManualClock();
   const server = nameServer();
   const resolver = new PeerResolver({ clock, ask: server.ask, refreshMs: 30_000, retryMs: 500 });
@@ -107,7 +107,7 @@ test("a failed look-up keeps the addresses, tells the reason, and is repeated at
   assert.equal(resolver.problem("a.test"), undefined);
 });
 
-test("a name is looked up again when it is wanted, once in each half second", () => {
+test("a name is resolved again on request, at most once every half second", () => {
   const clock = new ManualClock();
   const server = nameServer();
   const resolver = new PeerResolver({ clock, ask: server.ask, retryMs: 500 });
@@ -140,7 +140,7 @@ test("search domains are tried after the name itself", () => {
   assert.deepEqual(resolver.addresses("db"), ["10.0.0.1"]);
 });
 
-test("an answer after close() or release() changes nothing", () => {
+test("a response after close() or release() is ignored", () => {
   const clock = new ManualClock();
   const server = nameServer();
   const resolver = new PeerResolver({ clock, ask: server.ask });
@@ -157,7 +157,7 @@ test("an answer after close() or release() changes nothing", () => {
   assert.equal(clock.waiting, 0);
 });
 
-test("a hosts file with any content is read without an error", () => {
+test("a hosts file with any content is parsed without an error", () => {
   assert.deepEqual(
     [...parseHosts("\r\n#\n 127.0.0.1\tlocalhost  LOCALHOST \r\nfe80::1%lo x\n1.2.3 y\n")],
     [

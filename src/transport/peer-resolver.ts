@@ -1,35 +1,31 @@
 /**
- * Looks up the addresses of peers' names in advance and keeps them.
+ * Resolves peer host names ahead of time and caches their addresses.
  *
- * All look-ups use c-ares (`Resolver` of node:dns). `dns.lookup` is not used, because its calls
- * occupy libuv's thread pool and wait behind the work of the application there. c-ares knows
- * neither the hosts file nor search domains, so the caller provides them in the options.
+ * All lookups use c-ares (`Resolver` from node:dns) rather than `dns.lookup`, whose calls occupy
+ * libuv's thread pool and queue behind the application's work. c-ares consults neither the hosts
+ * file nor search domains, so the caller supplies them as options.
  *
- * If a look-up fails, the name keeps its earlier addresses. So a cluster continues to work without
- * its name server.
+ * A failed lookup keeps the previous addresses, so a cluster survives a DNS outage.
  */
-// Resolver is c-ares, which has sockets of its own.
+// Resolver is c-ares, which uses its own sockets.
 // oxlint-disable-next-line no-restricted-imports -- only `lookup` enters the thread pool
 import { Resolver } from "node:dns";
 import { isIP } from "node:net";
 import type { Clock, Timer } from "../host/clock.ts";
 
-/**
- * Asks a name server. It answers with the addresses, or with a text that says why there are none.
- */
+/** Queries DNS, and calls back with the addresses or the reason why there are none. */
 export type AskNameServer = (name: string, answer: (addresses: readonly string[], problem: string | undefined) => void) => void;
 
-/** The options of a resolver. */
 export interface PeerResolverOptions {
   readonly clock: Clock;
   /**
-   * Returns the present text of the hosts file. Each look-up calls it, and asks the name server only
-   * if the name is not in there. Default: none.
+   * Returns the current contents of the hosts file. Each lookup consults it first, and queries DNS
+   * only on a miss. Default: none.
    */
   readonly readHosts?: () => string;
   /**
-   * Domains that are appended to a name if it is not found by itself, one after another. At most
-   * eight are tried. Default: none.
+   * Domains to append, in order, to a name that does not resolve as is. At most eight are tried.
+   * Default: none.
    */
   readonly searchDomains?: readonly string[];
   /** Default: REFRESH_MS. */
@@ -40,9 +36,9 @@ export interface PeerResolverOptions {
   readonly ask?: AskNameServer;
 }
 
-/** How often a name is looked up again. */
+/** Interval at which a name is resolved again. */
 const REFRESH_MS = 30_000;
-/** The waiting time after the first failed look-up. It doubles with each further failure. */
+/** Backoff after the first failed lookup. It doubles with each further failure. */
 const RETRY_MS = 500;
 const SEARCH_DOMAINS_MAX = 8;
 const ADDRESSES_MAX = 16;
@@ -52,13 +48,13 @@ interface Name {
   problem: string | undefined;
   timer: Timer | undefined;
   users: number;
-  /** The number of look-ups that have failed in a row. */
+  /** Number of consecutive failed lookups. */
   failures: number;
-  /** When the last look-up began. */
+  /** When the last lookup started. */
   askedAt: number;
 }
 
-/** Keeps the addresses of the names that retain() was called with. */
+/** Caches the addresses of the names passed to retain(). */
 export class PeerResolver {
   readonly #clock: Clock;
   readonly #readHosts: () => string;
@@ -68,7 +64,7 @@ export class PeerResolver {
   readonly #ask: AskNameServer;
   readonly #names = new Map<string, Name>();
   readonly #listeners = new Set<(host: string) => void>();
-  /** The hosts file as it was read last. It is parsed again only if it has changed. */
+  /** The hosts file as last read. It is parsed again only when it changes. */
   #hosts = { text: "", names: parseHosts("") };
   #closed = false;
 
@@ -82,18 +78,15 @@ export class PeerResolver {
   }
 
   /**
-   * Calls `run` with each name whose addresses were found or have changed. Returns a function that
-   * ends this.
+   * Calls `run` with each name whose addresses are resolved or change. Returns a function that
+   * unsubscribes.
    */
   onChange(run: (host: string) => void): () => void {
     this.#listeners.add(run);
     return () => this.#listeners.delete(run);
   }
 
-  /**
-   * Looks up the host now and at regular intervals. This ends when release() was called as often
-   * as retain().
-   */
+  /** Resolves the host now and periodically, until every retain() has been matched by a release(). */
   retain(host: string): void {
     if (this.#closed || isIP(host) !== 0) return;
     let name = this.#names.get(host);
@@ -106,13 +99,13 @@ export class PeerResolver {
   }
 
   /**
-   * Looks the host up again, because no connection to it could be made. A host that comes back may
-   * have another address. This happens at most once in RETRY_MS. If the name server does not know
-   * the host, it is asked as often as before.
+   * Resolves the host again after a failed connection, since it may come back with a new address.
+   * Happens at most once per RETRY_MS. A host that is unknown to DNS keeps its existing retry
+   * schedule.
    */
   refresh(host: string): void {
     const name = this.#names.get(host);
-    // Without a timer, the answer to a look-up is still to come.
+    // No timer means that a lookup is in flight.
     if (name?.timer === undefined || (name.failures > 0 && this.#local(host) === undefined)) return;
     name.timer.cancel();
     const inMs = Math.max(0, name.askedAt + this.#retryMs - this.#clock.now());
@@ -133,7 +126,7 @@ export class PeerResolver {
     return isIP(host) === 0 ? (this.#names.get(host)?.addresses ?? []) : [host];
   }
 
-  /** Returns why the last look-up failed, or undefined if it succeeded. */
+  /** Returns why the last lookup failed, or undefined if it succeeded. */
   problem(host: string): string | undefined {
     return this.#names.get(host)?.problem;
   }
@@ -145,7 +138,7 @@ export class PeerResolver {
     this.#listeners.clear();
   }
 
-  /** Returns the addresses of a host that needs no name server, or undefined. */
+  /** Returns the addresses of a host that resolves without DNS, or undefined. */
   #local(host: string): readonly string[] | undefined {
     const text = this.#readHosts();
     if (text !== this.#hosts.text) this.#hosts = { text, names: parseHosts(text) };
@@ -189,9 +182,7 @@ export class PeerResolver {
   }
 }
 
-/**
- * Each question uses a new resolver, so that changes of the machine's name servers take effect.
- */
+/** Each query uses a new resolver, so that changes to the machine's name servers take effect. */
 function askCares(name: string, answer: (addresses: readonly string[], problem: string | undefined) => void): void {
   const resolver = new Resolver({ timeout: 2000, tries: 2 });
   const found: string[] = [];
@@ -208,8 +199,8 @@ function askCares(name: string, answer: (addresses: readonly string[], problem: 
 }
 
 /**
- * Reads the text of a hosts file into a map from names to addresses. A line has an address and
- * then its names. A comment begins with `#`. Other lines are ignored.
+ * Parses a hosts file into a map from names to addresses. A line holds an address followed by its
+ * names, and `#` starts a comment. Other lines are ignored.
  */
 export function parseHosts(text: string): ReadonlyMap<string, readonly string[]> {
   const names = new Map<string, string[]>();

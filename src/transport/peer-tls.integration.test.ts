@@ -29,7 +29,7 @@ function failure(member: TestMember, peer: TestMember): string {
   return member.transport.linkCondition(peer.id)?.lastFailure ?? "";
 }
 
-test("members with certificates of one authority talk", SOON, async (t) => {
+test("members with certificates from one CA can communicate", SOON, async (t) => {
   const a = await open(t, 1, { tls: MEMBER_TLS });
   const b = await open(t, 2, { tls: MEMBER_TLS, listen: "localhost:0" });
   for (const member of [a, b]) member.transport.setPeers([a.address, b.address]);
@@ -93,10 +93,10 @@ test("members are admitted by the URI in their certificate, which needs no host 
   }
 });
 
-test("a certificate of another authority is refused, whichever side dials", SOON, async (t) => {
+test("a certificate from another CA is rejected, whichever side dials", SOON, async (t) => {
   const a = await open(t, 1, { tls: MEMBER_TLS });
   const stranger = await open(t, 2, { tls: STRANGER_TLS });
-  // This one trusts the members, but has no certificate that they trust.
+  // This one trusts the members but has no certificate that they trust.
   const pretender = await open(t, 3, { tls: { ...STRANGER_TLS, ca: MEMBER_TLS.ca } });
   a.transport.setPeers([stranger.address]);
   stranger.transport.setPeers([a.address]);
@@ -109,7 +109,7 @@ test("a certificate of another authority is refused, whichever side dials", SOON
   await eventually(() => a.transport.connections.strangers === 0);
 });
 
-test("a caller that TLS refuses is reported with the reason, and one that only connects is not", SOON, async (t) => {
+test("a caller rejected by TLS is reported with the reason, and one that merely connects is not", SOON, async (t) => {
   const key = makeKey();
   const ca = makeCertificate({ name: "ca", kind: "authority", hosts: [], lifeMs: 3_600_000 }, key);
   const issue = (lifeMs: number): TlsConfig => {
@@ -142,7 +142,7 @@ test("a caller that TLS refuses is reported with the reason, and one that only c
   assert.equal(a.transport.connections.accepted, 0);
 });
 
-test("the side that dials refuses a certificate for another host, unless it asks for that name", SOON, async (t) => {
+test("the dialing side rejects a certificate for another host unless it expects that name", SOON, async (t) => {
   const elsewhere = await open(t, 1, { tls: ELSEWHERE_TLS });
   const b = await open(t, 2, { tls: MEMBER_TLS });
   b.transport.setPeers([elsewhere.address]);
@@ -156,7 +156,7 @@ test("the side that dials refuses a certificate for another host, unless it asks
   await d.untilReport(`up ${b.id}`);
 });
 
-test("a link fails if only one side uses TLS", SOON, async (t) => {
+test("a connection fails if only one side uses TLS", SOON, async (t) => {
   const a = await open(t, 1, { tls: MEMBER_TLS });
   const plain = await open(t, 2, {});
   plain.transport.setPeers([a.address]);
@@ -171,7 +171,7 @@ test("a link fails if only one side uses TLS", SOON, async (t) => {
   assert.equal(a.transport.connections.accepted, 0);
 });
 
-test("a client without a certificate is refused", SOON, async (t) => {
+test("a client without a certificate is rejected", SOON, async (t) => {
   const a = await open(t, 1, { tls: MEMBER_TLS });
   const client = connectTls({ host: "127.0.0.1", port: portOf(a), ca: MEMBER_TLS.ca as string });
   client.on("error", () => {});
@@ -181,7 +181,7 @@ test("a client without a certificate is refused", SOON, async (t) => {
   assert.equal(a.transport.connections.accepted, 0);
 });
 
-test("a certificate for clients is refused for a member, even if it has the same authority", SOON, async (t) => {
+test("a client certificate is rejected for a member, even from the same CA", SOON, async (t) => {
   const key = makeKey();
   const hosts = ["127.0.0.1", "localhost"];
   const ca = makeCertificate({ name: "ca", kind: "authority", hosts: [], lifeMs: 3_600_000 }, key);
@@ -202,7 +202,7 @@ test("a certificate for clients is refused for a member, even if it has the same
   assert.deepEqual(client.reports, []);
 });
 
-test("members can have certificates that are valid only for servers, and others for dialling", SOON, async (t) => {
+test("members can use server-only certificates for listening and separate ones for dialing", SOON, async (t) => {
   const [a, b] = [await open(t, 1, { tls: SPLIT_TLS }), await open(t, 2, { tls: SPLIT_TLS })];
   const { client: _, ...single } = SPLIT_TLS;
   const without = await open(t, 3, { tls: single });
@@ -213,7 +213,7 @@ test("members can have certificates that are valid only for servers, and others 
   assert.equal(a.transport.connections.accepted, 1);
 });
 
-test("without verification, members with unrelated certificates can talk over TLS", SOON, async (t) => {
+test("without verification, members with unrelated certificates can communicate over TLS", SOON, async (t) => {
   const a = await open(t, 1, { tls: { ...STRANGER_TLS, rejectUnauthorized: false } });
   const b = await open(t, 2, { tls: { ...ELSEWHERE_TLS, rejectUnauthorized: false } });
   for (const member of [a, b]) member.transport.setPeers([a.address, b.address]);
@@ -223,7 +223,7 @@ test("without verification, members with unrelated certificates can talk over TL
   await eventually(() => failure(plain, a) !== "");
 });
 
-test("members accept only certificates with allowed names that are not revoked, whichever side dials", SOON, async (t) => {
+test("members accept only unrevoked certificates with allowed names, whichever side dials", SOON, async (t) => {
   const key = makeKey();
   const ca = makeCertificate({ name: "ca", kind: "authority", hosts: [], lifeMs: 3_600_000 }, key);
   const issue = (name: string, host: string): TlsConfig & { readonly cert: string } => {
@@ -250,13 +250,13 @@ test("members accept only certificates with allowed names that are not revoked, 
     assert.match(failure(strict, stranger), refusal);
     assert.deepEqual(stranger.reports, []);
     assert.equal(strict.transport.connections.accepted, 0);
-    // The rules change together with the certificates.
+    // The rules are replaced along with the certificates.
     strict.transport.setTls(own);
     await stranger.untilReport(`up ${strict.id}`);
   }
 });
 
-test("renewed certificates are used without a restart, and open links stay open", SOON, async (t) => {
+test("renewed certificates are used without a restart, and open connections stay open", SOON, async (t) => {
   const a = await open(t, 1, { tls: MEMBER_TLS });
   const b = await open(t, 2, { tls: MEMBER_TLS });
   const late = await open(t, 3, { tls: STRANGER_TLS });
@@ -274,7 +274,7 @@ test("renewed certificates are used without a restart, and open links stay open"
   );
 });
 
-test("texts that are not certificates, or do not belong together, give INVALID_ARGUMENT", SOON, async () => {
+test("invalid or mismatched certificates and keys fail with INVALID_ARGUMENT", SOON, async () => {
   const bad = [
     { ...MEMBER_TLS, cert: "nonsense" },
     { ...MEMBER_TLS, key: "" },

@@ -15,29 +15,29 @@ import { refusalByRules, type CertificateRules } from "../host/certificate-rules
 import { diallingWithKeys, listeningWithKeys, type JoinKeys } from "./join-key.ts";
 import { socketProblem } from "./socket-problem.ts";
 
-/** The usage "TLS Web Server Authentication", and the one that stands for any usage. */
+/** The extended key usages "TLS Web Server Authentication" and "any". */
 const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";
 const ANY_USE = "2.5.29.37.0";
 
-/** Certificates and keys, as PEM texts and not as paths. */
+/** Certificates and keys, as PEM contents rather than paths. */
 export interface TlsConfig {
   readonly cert: string | Uint8Array;
   readonly key: string | Uint8Array;
-  /** The authorities to trust, in place of those that the machine trusts. */
+  /** The CAs to trust instead of the system's. */
   readonly ca: string | Uint8Array;
-  /** The certificate that this member shows when it dials another one. Default: `cert`. */
+  /** The certificate that this member presents when dialing. Default: `cert`. */
   readonly client?: { readonly cert: string | Uint8Array; readonly key: string | Uint8Array } | undefined;
-  /** The name in the certificates of the other members, if it is not the host of their address. */
+  /** The name expected in other members' certificates, if it is not the host of their address. */
   readonly serverName?: string | undefined;
-  /** Further rules for the certificates of the other members. Absent: there are none. */
+  /** Additional rules for other members' certificates. Default: none. */
   readonly rules?: CertificateRules | undefined;
-  /** If it is false, links are encrypted, but the other side is not verified. */
+  /** If false, connections are encrypted but the peer is not verified. */
   readonly rejectUnauthorized?: boolean | undefined;
   /** Also accepts plaintext connections, and falls back to plaintext when dialling. */
   readonly optional?: boolean | undefined;
 }
 
-/** Members prove who they are either by certificates or by a join key. */
+/** Members authenticate with either certificates or a join key. */
 export type LinkSecurity = TlsConfig | JoinKeys;
 
 /** Returns whether this member also uses plaintext, as it must while a cluster migrates to or from TLS. */
@@ -45,34 +45,31 @@ export function isTlsOptional(config: LinkSecurity | DialTls | undefined): boole
   return config !== undefined && "optional" in config && config.optional === true;
 }
 
-/** Returns the options of a listener. */
+/** Returns the TLS options for a listener. */
 export function listenerOptions(config: LinkSecurity): TlsOptions {
-  // refusalOfCaller() judges the certificate, because Node.js would not say whose it has refused.
+  // refusalOfCaller() verifies the certificate, because Node.js would not report whose it rejected.
   return "joinKeys" in config
     ? listeningWithKeys(config)
     : { ...contextOptions(config), requestCert: true, rejectUnauthorized: false };
 }
 
-/** Tells whether callers that are not refused have proved that they may be members. */
+/** Returns whether accepted inbound peers have proved that they may be members. */
 export function verifiesCallers(config: LinkSecurity | undefined): boolean {
   return config !== undefined && !isTlsOptional(config) && ("joinKeys" in config || config.rejectUnauthorized !== false);
 }
 
-/**
- * Returns the options for Node.js. Older versions of TLS are not allowed, because both sides are
- * this program.
- */
+/** Returns the options for Node.js. Older TLS versions are disabled, because both sides run d-engine. */
 export function contextOptions(config: TlsConfig): SecureContextOptions {
   const pem = (text: string | Uint8Array): string | Buffer => (typeof text === "string" ? text : Buffer.from(text));
   return { cert: pem(config.cert), key: pem(config.key), ca: pem(config.ca), minVersion: "TLSv1.3" };
 }
 
 /**
- * Makes a context. Throws INVALID_ARGUMENT if a text is not a certificate or a key, or if they do
- * not belong together.
+ * Creates a secure context. Throws INVALID_ARGUMENT if a certificate or key is malformed, or if
+ * they do not match.
  */
 export function createPeerContext(config: TlsConfig): SecureContext {
-  // Node.js treats an empty text as if it were absent.
+  // Node.js treats an empty string as absent.
   for (const part of ["cert", "key", "ca"] as const) if (config[part].length === 0) throw invalidTls(`\`${part}\` is empty`);
   try {
     return createSecureContext(contextOptions(config));
@@ -81,7 +78,7 @@ export function createPeerContext(config: TlsConfig): SecureContext {
   }
 }
 
-/** The TLS settings of a dial. */
+/** TLS settings for dialing. */
 export type DialTls = DialCertificate | JoinKeys;
 
 interface DialCertificate {
@@ -92,7 +89,7 @@ interface DialCertificate {
   readonly optional: boolean | undefined;
 }
 
-/** Makes the TLS settings of a dial. It throws the same errors as createPeerContext(). */
+/** Creates the TLS settings for dialing. Throws the same errors as createPeerContext(). */
 export function createDialTls(config: LinkSecurity): DialTls {
   if ("joinKeys" in config) return config;
   const { serverName, rejectUnauthorized, rules, client, optional } = config;
@@ -106,17 +103,17 @@ export function createDialTls(config: LinkSecurity): DialTls {
 }
 
 /**
- * Returns why a caller is refused because of its certificate, or undefined if it may be a member. If
- * members have separate certificates for dialling, those are made for clients.
+ * Returns why an inbound peer's certificate is rejected, or undefined if it may be a member. If
+ * members have separate certificates for dialing, those are client certificates.
  */
 export function refusalOfCaller(socket: TLSSocket, config: LinkSecurity): string | undefined {
-  // The handshake has proved the key.
+  // The TLS handshake has already proved possession of the key.
   if ("joinKeys" in config) return undefined;
   const { rejectUnauthorized, rules, client } = config;
   if (rejectUnauthorized === false) return undefined;
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined) return "it has shown no certificate";
-  // Node.js has compared the certificate with the authority, and has not acted on the result.
+  // Node.js has verified the certificate against the CA, but has not acted on the result.
   if (!socket.authorized)
     return socketProblem(Object.assign(new Error("it is not valid"), { code: String(socket.authorizationError) }));
   if (client === undefined && !servesServers(certificate)) return "its certificate is valid only for clients";
@@ -124,32 +121,29 @@ export function refusalOfCaller(socket: TLSSocket, config: LinkSecurity): string
 }
 
 /**
- * Tells whether the certificate is valid for servers. Every member is also dialled, so a
- * certificate that it shows everywhere must be. One that is valid only for clients is refused. So
- * clients and members can have certificates of the same authority.
+ * Returns whether the certificate is valid for server authentication. Every member also accepts
+ * connections, so a certificate that it uses in both directions must be. Rejecting client-only
+ * certificates lets clients and members share a CA.
  */
 function servesServers({ keyUsage }: { readonly keyUsage: readonly string[] | undefined }): boolean {
-  // A certificate without extended usages is valid for all of them.
+  // A certificate without extended key usages is valid for all of them.
   return keyUsage === undefined || keyUsage.includes(SERVER_AUTH) || keyUsage.includes(ANY_USE);
 }
 
-/** The target of a dial: an address, or a socket in the file system. */
+/** The target of a dial: a TCP address or a Unix domain socket. */
 export type DialTarget =
   | SocketPath
   | {
-      /** An IP address, so that no name is looked up here. */
+      /** An IP address, so that no DNS lookup happens here. */
       readonly ip: string;
       readonly port: number;
-      /** The host that the certificate must name, unless the configuration gives another name. */
+      /** The host that the certificate must match, unless another name is configured. */
       readonly host: string;
     };
 
-/**
- * Begins to connect. `onReady` runs when bytes can be written. Errors are reported as events of
- * the socket.
- */
+/** Starts connecting. `onReady` runs once the socket is writable. Errors are emitted by the socket. */
 export function dial(target: DialTarget, tls: DialTls | undefined, onReady: () => void): Socket {
-  // A socket in the file system of this machine is not encrypted.
+  // Unix domain sockets are not encrypted.
   if ("path" in target) return connectPlain({ path: target.path }, onReady);
   const place = { host: target.ip, port: target.port, lookup: neverLookup };
   if (tls === undefined) return connectPlain(place, onReady);
@@ -162,8 +156,8 @@ export function dial(target: DialTarget, tls: DialTls | undefined, onReady: () =
       ...place,
       secureContext: tls.context,
       rejectUnauthorized: tls.rejectUnauthorized,
-      // By default, Node.js compares the certificate with the IP address. The certificate names
-      // the host, so that is compared instead.
+      // By default Node.js would match the certificate against the IP address, but it is issued for
+      // the host.
       checkServerIdentity: (_, certificate) =>
         (checksHost ? checkServerIdentity(name, certificate) : undefined) ?? checkRules(certificate, tls.rules),
       ...(/[a-z]/i.test(name) && !name.includes(":") ? { servername: name.replace(/\.$/, "") } : {}),

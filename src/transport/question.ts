@@ -1,6 +1,6 @@
 /**
- * Asks a member one question on a connection of its own. A node that wants to join a cluster does
- * so, because it has no links yet. The other side answers at once and closes the connection.
+ * Sends a member a single request on a dedicated connection. A joining node uses this because it
+ * has no peer connections yet. The member responds immediately and closes the connection.
  */
 import { EngineError } from "../errors.ts";
 import type { MemberPlace } from "../host/address.ts";
@@ -11,18 +11,18 @@ import { dial, isTlsOptional, type DialTarget, type DialTls } from "./peer-tls.t
 import { explainClosed } from "./socket-problem.ts";
 
 /**
- * The longest answer. It may name 64 members, each with a name and an address of 1,024 characters,
- * and a character may take three bytes.
+ * Maximum response size. It may list 64 members, each with a name and an address of 1,024
+ * characters, at up to three bytes per character.
  */
 const ANSWER_BYTES_MAX = 1 << 20;
 
-/** Resolves with the answer. Rejects with UNAVAILABLE if there is none in time. */
+/** Resolves with the response. Rejects with UNAVAILABLE if none arrives in time. */
 export function askPlaces(context: LinkContext, places: readonly MemberPlace[], question: Uint8Array): Promise<Uint8Array> {
   const { random, resolver } = context;
   const targets = places.flatMap((place): readonly DialTarget[] =>
     "path" in place ? [place] : resolver.addresses(place.host).map((ip) => ({ ip, ...place })),
   );
-  // The addresses are tried in turns, because the asker asks again.
+  // Pick one address at random, because the requester retries.
   const target = targets[random.uint32() % Math.max(1, targets.length)];
   const hosts = places.flatMap((place) => ("host" in place ? [place.host] : []));
   if (target === undefined) {
@@ -54,7 +54,7 @@ function askOnce(
         },
         onClosed: (reason) => {
           timer.cancel();
-          // If there was an answer, this changes nothing.
+          // Has no effect if a response has arrived.
           for (const host of hosts) resolver.refresh(host);
           reject(unavailable(explainClosed(reason, tls !== undefined)));
         },

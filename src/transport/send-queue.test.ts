@@ -20,7 +20,7 @@ interface Pair {
   readonly read: { readonly lane: FrameLane; readonly body: Uint8Array }[];
 }
 
-/** Returns a socket, and the frames that arrive at its other end. */
+/** Returns a socket and the frames that arrive at its other end. */
 async function pair(t: TestContext): Promise<Pair> {
   const server = createServer();
   await new Promise<void>((resolve) => server.listen({ host: "127.0.0.1", port: 0 }, resolve));
@@ -40,7 +40,7 @@ async function pair(t: TestContext): Promise<Pair> {
   return { near, far, read };
 }
 
-test("frames of any number of parts arrive complete and in the order of their lane", SOON, async (t) => {
+test("frames with any number of parts arrive intact and in order per lane", SOON, async (t) => {
   const { near, read } = await pair(t);
   const queue = new PeerSendQueue(near, BOUNDS);
   queue.open();
@@ -76,7 +76,7 @@ test("frames of any number of parts arrive complete and in the order of their la
   assert.equal(queue.isWriting, false);
 });
 
-test("a frame is finished if its last part is empty and the socket's share ends before it", SOON, async (t) => {
+test("a frame completes if its last part is empty and the socket's budget ends just before it", SOON, async (t) => {
   const { near, read } = await pair(t);
   const queue = new PeerSendQueue(near, BOUNDS);
   queue.open();
@@ -91,7 +91,7 @@ test("a frame is finished if its last part is empty and the socket's share ends 
   assert.equal(queue.pendingBytes("bulk"), 0);
 });
 
-test("the frames of one turn leave in one write", SOON, async (t) => {
+test("the frames of one iteration are sent in one write", SOON, async (t) => {
   const { near, read } = await pair(t);
   const queue = new PeerSendQueue(near, BOUNDS);
   queue.open();
@@ -101,7 +101,7 @@ test("the frames of one turn leave in one write", SOON, async (t) => {
   assert.equal(queue.writesTaken, 1);
 });
 
-test("frames offered before open() wait, and a closed queue takes none", SOON, async (t) => {
+test("frames offered before open() are queued, and a closed queue accepts none", SOON, async (t) => {
   const { near, read } = await pair(t);
   const queue = new PeerSendQueue(near, BOUNDS);
   const order: string[] = [];
@@ -122,7 +122,7 @@ test("frames offered before open() wait, and a closed queue takes none", SOON, a
   assert.equal(order.length, 2);
 });
 
-test("the overhead of many small frames counts against the bound", SOON, async (t) => {
+test("the overhead of many small frames counts toward the limit", SOON, async (t) => {
   const { near } = await pair(t);
   const queue = new PeerSendQueue(near, BOUNDS);
   let taken = 0;
@@ -130,7 +130,7 @@ test("the overhead of many small frames counts against the bound", SOON, async (
   assert.ok(taken > 1000 && taken <= BOUNDS.urgentBytesMax / 64, `${taken} frames`);
 });
 
-test("`written` may offer further frames", SOON, async (t) => {
+test("`written` can offer more frames", SOON, async (t) => {
   const { near, read } = await pair(t);
   const queue = new PeerSendQueue(near, BOUNDS);
   queue.open();

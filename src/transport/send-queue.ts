@@ -1,32 +1,31 @@
 /**
- * The frames that wait to be written to one connection: a queue for each lane, and the order in
- * which the queues are emptied.
+ * The outbound frames of one connection: a queue per lane, drained in priority order.
  *
- * The frames of one turn leave in one write. The socket receives only a small share at a time, and
- * the rest waits here. So an urgent frame waits only for that share and for the frame that is
- * being sent.
+ * All frames from one iteration are sent in one write. The socket is given only a small share at a
+ * time while the rest waits here, so an urgent frame waits only for that share and for the frame in
+ * progress.
  *
- * Parts of up to PART_COPIED_MAX bytes are copied into one piece together with the headers. Larger
- * parts are given to the socket without a copy, in slices.
+ * Parts of up to PART_COPIED_MAX bytes are coalesced with the headers into one buffer. Larger parts
+ * go to the socket in slices, without copying.
  */
 import type { Socket } from "node:net";
 import { PEER_FRAME_HEADER_BYTES, writeFrameHeader, type FrameLane } from "./frame.ts";
 
-/** The lanes in the order in which they are emptied. */
+/** The lanes, in priority order. */
 const ORDER: readonly FrameLane[] = ["control", "urgent", "bulk", "snapshot"];
 const SETTLED = Promise.resolve();
 const PART_COPIED_MAX = 2048;
 const NOTHING = new Uint8Array(0);
 const PIECE_BYTES_MAX = 16 << 10;
-/** The bound for frames of the link itself. It has room for a ping or a pong. */
+/** Limit for the control lane. It fits a ping or a pong. */
 const CONTROL_BYTES_MAX = 1024;
 /**
- * How much a waiting frame counts in addition to its bytes. So a very large number of small frames
- * reaches the bound of the lane too.
+ * Overhead charged per queued frame, so that a very large number of small frames also reaches the
+ * lane's limit.
  */
 const WAITING_OVERHEAD_BYTES = 64;
 
-/** The bounds on waiting bytes; see TransportLimits. */
+/** Limits on queued bytes; see TransportLimits. */
 export interface LaneBounds {
   readonly urgentBytesMax: number;
   readonly bulkBytesMax: number;
@@ -41,7 +40,7 @@ interface Waiting {
   readonly written: (() => void) | undefined;
 }
 
-/** A queue of frames. Taking one does not move the others. */
+/** A frame queue that dequeues without shifting the other frames. */
 class FrameQueue {
   readonly #frames: (Waiting | undefined)[] = [];
   #first = 0;
@@ -69,13 +68,13 @@ interface Batch {
   readonly frames: readonly Waiting[];
 }
 
-/** The queue of one connection. */
+/** The send queue of one connection. */
 export class PeerSendQueue {
   readonly #socket: Socket;
   readonly #socketBytesMax: number;
   readonly #bounds: readonly number[];
   readonly #queues: readonly FrameQueue[] = ORDER.map(() => new FrameQueue());
-  /** For each lane: the bytes that were offered and not written yet. */
+  /** Per lane, the bytes that were offered but not yet written. */
   readonly #pending: number[] = ORDER.map(() => 0);
   readonly #batches: Batch[] = [];
   #bytesInSocket = 0;
@@ -95,15 +94,15 @@ export class PeerSendQueue {
     this.#bounds = [CONTROL_BYTES_MAX, bounds.urgentBytesMax, bounds.bulkBytesMax, bounds.snapshotBytesMax];
   }
 
-  /** Begins to send. Frames that were offered before have waited for this. */
+  /** Starts sending, including the frames that were offered earlier. */
   open(): void {
     this.#flowing = true;
     this.#flushSoon();
   }
 
   /**
-   * Adds a frame. Returns false if the lane is full or the queue is closed; `written` is not
-   * called then.
+   * Enqueues a frame. Returns false if the lane is full or the queue is closed, in which case
+   * `written` is not called.
    */
   offer(lane: FrameLane, parts: readonly Uint8Array[], written: (() => void) | undefined): boolean {
     const code = ORDER.indexOf(lane);
@@ -119,26 +118,26 @@ export class PeerSendQueue {
   }
 
   /**
-   * Returns the bytes of the frames that the operating system has not taken completely, with their
-   * headers and an overhead for each.
+   * Returns the size of the frames that the kernel has not fully accepted, including headers and
+   * per-frame overhead.
    */
   pendingBytes(lane: FrameLane): number {
     return this.#pending[ORDER.indexOf(lane)] as number;
   }
 
-  /** Tells whether the operating system has not taken all bytes of the socket yet. */
+  /** Whether the socket has bytes that the kernel has not accepted yet. */
   get isWriting(): boolean {
     return this.#bytesInSocket > 0;
   }
 
-  /** The number of writes that the operating system has taken. It shows whether anything moves. */
+  /** Number of writes that the kernel has accepted. Used to detect progress. */
   get writesTaken(): number {
     return this.#batchesWritten;
   }
 
   /**
-   * Closes the queue and calls `written` for every frame that waits or is being sent. The socket
-   * must be destroyed before, because the bytes may change from then on.
+   * Closes the queue and calls `written` for every queued or in-flight frame. The socket must
+   * already be destroyed, because the bytes may change from then on.
    */
   close(): void {
     if (this.#closed) return;
@@ -157,7 +156,7 @@ export class PeerSendQueue {
     for (const frame of dropped) frame.written?.();
   }
 
-  /** Sends the waiting frames now, and not after the code that is running. */
+  /** Sends the queued frames now instead of in a microtask. */
   flush(): void {
     if (this.#flushing) this.#flush();
   }
@@ -165,8 +164,8 @@ export class PeerSendQueue {
   #flushSoon(): void {
     if (this.#flushing || !this.#flowing || this.#closed) return;
     this.#flushing = true;
-    // The frames leave after the code that is running now. So everything that one turn sends to a
-    // peer becomes one write. A promise costs less than process.nextTick().
+    // Flush in a microtask, so that everything that one iteration sends to a peer becomes one
+    // write. A promise is cheaper than process.nextTick().
     void SETTLED.then(this.#flush);
   }
 
@@ -174,8 +173,8 @@ export class PeerSendQueue {
     this.#flushing = false;
     if (this.#closed || this.#bytesWaiting === 0) return;
     const room = this.#socketBytesMax - this.#bytesInSocket;
-    // Many small writes cost more than a few large ones. So the queue waits until half of the
-    // share is free again.
+    // A few large writes are cheaper than many small ones, so wait until half of the share is free
+    // again.
     if (room < this.#socketBytesMax / 2) return;
     this.#write(room);
   };
@@ -184,7 +183,7 @@ export class PeerSendQueue {
     const pieces: Uint8Array[] = [];
     const frames: Waiting[] = [];
     /**
-     * The piece in which small parts are gathered. The bytes from `from` to `to` are not in
+     * The buffer in which small parts are coalesced. The bytes from `from` to `to` are not in
      * `pieces` yet.
      */
     let piece: Uint8Array = NOTHING;
@@ -194,8 +193,8 @@ export class PeerSendQueue {
     const reserve = (length: number): void => {
       if (piece.byteLength - to >= length) return;
       if (to > from) pieces.push(piece.subarray(from, to));
-      // The memory is not filled with zeros, and small pieces come from Node's pool. Every byte
-      // that is sent is written here first.
+      // The memory is uninitialized, and small buffers come from the Node.js pool. Every byte that
+      // is sent is written first.
       piece = Buffer.allocUnsafe(Math.max(length, Math.min(PIECE_BYTES_MAX, this.#bytesWaiting, room - bytes)));
       from = 0;
       to = 0;
@@ -216,8 +215,8 @@ export class PeerSendQueue {
       }
       while (this.#currentPart < frame.parts.length) {
         const part = frame.parts[this.#currentPart] as Uint8Array;
-        // An empty part needs no room. If it had to wait for room, its frame would stay unfinished
-        // although nothing more is to be sent.
+        // An empty part needs no space. If it waited for some, its frame would stay unfinished with
+        // nothing left to send.
         if (bytes >= room && part.byteLength > 0) break;
         let taken: number;
         if (part.byteLength <= PART_COPIED_MAX) {
@@ -263,8 +262,8 @@ export class PeerSendQueue {
   }
 
   /**
-   * The socket calls this once for each batch, in order. An error is ignored here, because the
-   * connection closes and reports it.
+   * Called by the socket once per batch, in order. Errors are ignored here, because the connection
+   * closes and reports them.
    */
   readonly #onWritten = (error?: Error | null): void => {
     if (this.#closed || (error !== undefined && error !== null)) return;

@@ -1,10 +1,10 @@
-/** Says in plain words why a connection to another member was not made, or broke. */
+/** Human-readable explanations of why a peer connection failed or broke. */
 
-/** This text is reported if the other side gives no reason. */
+/** Reported when the peer gives no reason. */
 export const CLOSED = "the other side closed the connection";
 const AUTHORITY = "its certificate is not from an authority that this member trusts";
 const NO_KEY = "it refuses the handshake: it may want a join key that this member lacks";
-/** The texts for errors of sockets and of TLS, by their codes. */
+/** Messages for socket and TLS errors, by code. */
 const PROBLEMS: Readonly<Record<string, string>> = {
   ECONNREFUSED: "nobody listens there",
   ENOENT: "nobody listens there",
@@ -27,7 +27,7 @@ const PROBLEMS: Readonly<Record<string, string>> = {
   ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED: "it wants a certificate of this member",
 };
 
-/** Returns the problem, and behind it the code of the error for a search. */
+/** Describes the problem, followed by the error code for searchability. */
 export function socketProblem(error: NodeJS.ErrnoException & { readonly host?: string }): string {
   const { code, message, host } = error;
   if (code === undefined) return message;
@@ -37,8 +37,8 @@ export function socketProblem(error: NodeJS.ErrnoException & { readonly host?: s
 }
 
 /**
- * Adds to the reason why a connection was closed during its handshake. With TLS, a side that refuses a
- * certificate often closes the connection without a word.
+ * Adds a hint to the reason why a connection closed during its handshake. With TLS, a side that
+ * rejects a certificate often closes silently.
  */
 export function explainClosed(reason: string, isTlsHandshake: boolean): string {
   return isTlsHandshake && reason.startsWith(CLOSED) ? `${reason}: it may refuse the certificate of this member` : reason;

@@ -61,7 +61,7 @@ test("two members exchange frames on all lanes", SOON, async (t) => {
   }
 });
 
-test("the bytes between two members and the times of their pings are counted", SOON, async (t) => {
+test("traffic and ping times between two members are measured", SOON, async (t) => {
   const began = performance.now();
   const limits = { beatMs: 20 };
   const a = await open(t, 1, { limits });
@@ -86,7 +86,7 @@ test("the bytes between two members and the times of their pings are counted", S
   assert.ok(seenBy(a).sentBytes >= sentBytes, "the count of sent bytes does not go down");
 });
 
-test("a member with several places is reached at one that answers, which may be a socket in the file system", SOON, async (t) => {
+test("a member with several addresses is reached at one that responds, which may be a Unix socket", SOON, async (t) => {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-transport-"));
   t.after(() => rmSync(directory, { recursive: true, force: true }));
   const a = await open(t, 1);
@@ -103,14 +103,14 @@ test("a member with several places is reached at one that answers, which may be 
   }
 });
 
-test("three members keep the order of each lane and call `written` once for each frame", SOON, async (t) => {
+test("three members preserve each lane's order and call `written` once per frame", SOON, async (t) => {
   const members = [await open(t, 1), await open(t, 2), await open(t, 3)];
   introduce(...members);
   for (const member of members) await member.until(() => member.reports.filter((report) => report.startsWith("up")).length === 2);
   const frames = 500;
   let written = 0;
   for (let i = 0; i < frames; i += 1) {
-    // The sizes range from tiny frames, which are gathered, to frames of several slices.
+    // Sizes range from tiny frames, which are coalesced, to frames of several slices.
     const text = `${i} `.padEnd(i % 50 === 0 ? 400_000 : (i * 37) % 6000, "x");
     for (const from of members) {
       for (const to of members) {
@@ -136,7 +136,7 @@ test("three members keep the order of each lane and call `written` once for each
   for (const from of members) for (const to of members) assert.equal(from.transport.pendingBytes(to.id, "bulk"), 0);
 });
 
-test("urgent frames overtake waiting bulk frames, and the waiting bytes are bounded", SOON, async (t) => {
+test("urgent frames overtake queued bulk frames, and queued bytes are limited", SOON, async (t) => {
   const listener = new RawListener();
   t.after(() => listener.close());
   listener.onPeer = (peer) => peer.sayHello(helloOf(2));
@@ -156,8 +156,7 @@ test("urgent frames overtake waiting bulk frames, and the waiting bytes are boun
   const onWritten = (): void => {
     written += 1;
   };
-  // The test sends until all buffers are full, those of the operating system and ours, and nothing
-  // has moved for many turns.
+  // Send until both our buffers and the OS's are full, and nothing has moved for many iterations.
   for (let still = 0; still < 50; still += 1) {
     while (a.transport.send(b, "bulk", bulk, onWritten)) {
       sent += 1;
@@ -183,7 +182,7 @@ test("urgent frames overtake waiting bulk frames, and the waiting bytes are boun
   await eventually(() => written === sent + 1 + dropped);
 });
 
-test("a link that breaks calls `written` once for each waiting frame", SOON, async (t) => {
+test("a broken connection calls `written` once for each queued frame", SOON, async (t) => {
   const listener = new RawListener();
   t.after(() => listener.close());
   listener.onPeer = (peer) => peer.sayHello(helloOf(2));
@@ -212,24 +211,28 @@ test("a link that breaks calls `written` once for each waiting frame", SOON, asy
   assert.equal(a.transport.pendingBytes(b, "bulk"), 0);
 });
 
-test("a frame is dropped if it is too long, has no peer, or its link is down, and `written` is called", SOON, async (t) => {
-  const a = await open(t, 1, { limits: { frameBytesMax: 1000 } });
-  const b = await open(t, 2);
-  let written = 0;
-  const onWritten = (): void => {
-    written += 1;
-  };
-  assert.equal(a.transport.send(b.id, "urgent", bytesOf("x"), onWritten), false);
-  assert.equal(written, 0, "the callback is never called within send()");
-  a.transport.setPeers([b.address]);
-  assert.equal(a.transport.send(b.id, "urgent", bytesOf("x"), onWritten), false);
-  await a.untilReport(`up ${b.id}`);
-  assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1001)], onWritten), false);
-  assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1000)], onWritten), true);
-  await eventually(() => written === 4);
-});
+test(
+  "a frame is dropped, and `written` is called, if it is too large, has no peer, or its connection is down",
+  SOON,
+  async (t) => {
+    const a = await open(t, 1, { limits: { frameBytesMax: 1000 } });
+    const b = await open(t, 2);
+    let written = 0;
+    const onWritten = (): void => {
+      written += 1;
+    };
+    assert.equal(a.transport.send(b.id, "urgent", bytesOf("x"), onWritten), false);
+    assert.equal(written, 0, "the callback is never called within send()");
+    a.transport.setPeers([b.address]);
+    assert.equal(a.transport.send(b.id, "urgent", bytesOf("x"), onWritten), false);
+    await a.untilReport(`up ${b.id}`);
+    assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1001)], onWritten), false);
+    assert.equal(a.transport.send(b.id, "bulk", [new Uint8Array(1000)], onWritten), true);
+    await eventually(() => written === 4);
+  },
+);
 
-test("links come back when the other side restarts on the same port", SOON, async (t) => {
+test("connections recover when the peer restarts on the same port", SOON, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   introduce(a, b);
@@ -253,7 +256,7 @@ test("links come back when the other side restarts on the same port", SOON, asyn
   }
 });
 
-test("a link to a process that vanished is closed when the restarted process dials", SOON, async (t) => {
+test("a connection to a vanished process is closed when the restarted process dials", SOON, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   const { cable, address } = await relay(t, b);
@@ -265,7 +268,7 @@ test("a link to a process that vanished is closed when the restarted process dia
   b.transport.setPeers([]);
   b.hello = helloOf(2, { bootId: 100 });
   b.transport.setPeers([a.address]);
-  // Without this, the silence would be noticed only after ten seconds.
+  // Otherwise, the silence would be noticed only after ten seconds.
   await a.untilReport(`up ${b.id}`);
   assert.deepEqual(a.reports, [`down ${b.id}`, `up ${b.id}`]);
   assert.equal(a.hellos.get(b.id)?.bootId, 100);
@@ -273,11 +276,11 @@ test("a link to a process that vanished is closed when the restarted process dia
   await b.until(() => b.texts(a).includes("again"));
 });
 
-test("a member that comes back with another address is dialled where it has called from, at once", SOON, async (t) => {
+test("a member that returns with a new address is immediately dialed at the address it connected from", SOON, async (t) => {
   const b = await open(t, 2);
   const port = b.address.address.split(":")[1];
   b.hello = { ...b.hello, peerAddress: `b.test:${port}` };
-  // The name server still has the old address, and the clock of this side stands still.
+  // DNS still has the old address, and this side's clock is frozen.
   const clock = new ManualClock();
   const resolver = new PeerResolver({ clock, ask: (_name, answer) => answer(["127.0.0.9"], undefined) });
   const a = await open(t, 1, { clock, resolver });
@@ -285,7 +288,7 @@ test("a member that comes back with another address is dialled where it has call
   await eventually(() => a.transport.linkCondition(b.id)?.lastFailure !== undefined);
   b.transport.setPeers([a.address]);
   await a.untilReport(`up ${b.id}`);
-  // A member may also say that others reach it at another address than before.
+  // A member can also advertise a different address than before.
   const moved = await open(t, 2, {}, { bootId: 8 });
   moved.hello = { ...moved.hello, peerAddress: moved.address.address };
   await b.transport.close();
@@ -293,7 +296,7 @@ test("a member that comes back with another address is dialled where it has call
   await a.until(() => a.hellos.get(b.id)?.bootId === 8);
 });
 
-test("a member that names an old IP address is also tried where it has called from", SOON, async (t) => {
+test("a member that advertises an old IP address is also tried at the address it connected from", SOON, async (t) => {
   const b = await open(t, 2);
   b.hello = { ...b.hello, peerAddress: b.address.address.replace("127.0.0.1", "127.0.0.9") };
   const a = await open(t, 1);
@@ -302,10 +305,10 @@ test("a member that names an old IP address is also tried where it has called fr
   await a.untilReport(`up ${b.id}`);
 });
 
-test("if somebody else answers where a member has called from, its own address is tried at once", SOON, async (t) => {
+test("if another member responds at a peer's source address, the peer's own address is tried immediately", SOON, async (t) => {
   const other = await open(t, 3);
   const b = await open(t, 2);
-  // Calls come from an address at which another member answers, as they do behind a gateway.
+  // Connections come from an address where another member responds, as they do behind a gateway.
   b.hello = { ...b.hello, peerAddress: other.address.address };
   const a = await open(t, 1);
   const { cable, address } = await relay(t, b);
@@ -320,7 +323,7 @@ test("if somebody else answers where a member has called from, its own address i
   assert.deepEqual(a.reports, [`up ${b.id}`]);
 });
 
-test("the name of a member is looked up again as soon as a dial fails", SOON, async (t) => {
+test("a member's name is resolved again as soon as a dial fails", SOON, async (t) => {
   const b = await open(t, 2);
   let address = "127.0.0.9";
   const resolver = new PeerResolver({ clock: createNodeClock(), ask: (_name, answer) => answer([address], undefined) });
@@ -353,7 +356,7 @@ test("if one direction breaks, the other stays up", SOON, async (t) => {
   await b.until(() => b.texts(a).includes("back"));
 });
 
-test("a refusal by the side that was dialled is reported with its text", SOON, async (t) => {
+test("a rejection by the dialed side is reported with its reason", SOON, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   b.judge = (hello) => `no ${hello.name} here`;
@@ -365,7 +368,7 @@ test("a refusal by the side that was dialled is reported with its text", SOON, a
   await eventually(() => b.transport.connections.strangers === 0);
 });
 
-test("the reason for a missing link is not what others say at whose addresses the peer is looked for", SOON, async (t) => {
+test("the reason for a missing connection ignores other members' replies at addresses tried for the peer", SOON, async (t) => {
   const b = await open(t, 2);
   let dials = 0;
   b.judge = () => {
@@ -387,7 +390,7 @@ test("the reason for a missing link is not what others say at whose addresses th
 });
 
 test(
-  "a refusal by the side that dials is reported with its text, and a dial from the other side ends the wait",
+  "a rejection by the dialing side is reported with its reason, and a dial from the other side ends the backoff",
   SOON,
   async (t) => {
     const a = await open(t, 1);
@@ -397,14 +400,14 @@ test(
     await b.untilReport(`refused ${a.id}: wiped: see the manual`);
     assert.match(a.transport.linkCondition(b.id)?.lastFailure ?? "", /refused by this side: wiped/);
     await eventually(() => b.transport.connections.accepted === 0);
-    // Without this, `a` would wait for seconds before it dials again.
+    // Otherwise, `a` would wait seconds before redialing.
     a.judge = () => undefined;
     b.transport.setPeers([a.address]);
     await a.untilReport(`up ${b.id}`);
   },
 );
 
-test("after a refusal the next dial waits longer", SOON, async (t) => {
+test("the next dial waits longer after a rejection", SOON, async (t) => {
   const clock = new ManualClock();
   const b = await open(t, 2);
   b.judge = () => "no";
@@ -419,12 +422,12 @@ test("after a refusal the next dial waits longer", SOON, async (t) => {
   await eventually(() => cable.dials === 2);
 });
 
-test("failed dials wait 50 ms, then twice as long each time, up to 2 s", SOON, async (t) => {
+test("failed dials back off exponentially from 50 ms to 2 s", SOON, async (t) => {
   const clock = new ManualClock();
   const b = await open(t, 2);
   const { cable, address } = await relay(t, b);
   cable.cut();
-  // There are no beats, so the timer for the next dial is the first one that is due.
+  // With no beats, the redial timer is the first one due.
   const a = await open(t, 1, { clock, random: { uint32: () => 0xffff_ffff }, limits: { beatMs: 1e9 } });
   a.transport.setPeers([{ id: b.id, address }]);
   for (const [dials, waitMs] of [50, 100, 200, 400, 800, 1600, 2000, 2000].entries()) {
@@ -439,7 +442,7 @@ test("failed dials wait 50 ms, then twice as long each time, up to 2 s", SOON, a
   await a.untilReport(`up ${b.id}`);
 });
 
-test("a link is refused if there is no common version, or if the wrong member or this one answers", SOON, async (t) => {
+test("a connection is rejected if there is no common version, or if the wrong member or this one responds", SOON, async (t) => {
   const a = await open(t, 1, {}, { protocolMin: 2, protocolMax: 3 });
   const b = await open(t, 2, {}, { protocolMin: 1, protocolMax: 1 });
   a.transport.setPeers([b.address]);
@@ -453,7 +456,7 @@ test("a link is refused if there is no common version, or if the wrong member or
   await twin.untilReport(/^refused e{16}: a process with the same member id has dialled n4$/);
 });
 
-test("a dial that reaches another member than it should leaves the links to that member alone", SOON, async (t) => {
+test("a dial that reaches the wrong member does not disturb the connections to that member", SOON, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   a.transport.setPeers([b.address]);
@@ -466,7 +469,7 @@ test("a dial that reaches another member than it should leaves the links to that
   assert.deepEqual(a.reports, [`up ${b.id}`, `refused ${gone}: member ${b.id} (n2) answers at the address of member ${gone}`]);
 });
 
-test("a member that does not know the caller does not answer in the name of another one", SOON, async (t) => {
+test("a member that does not know the caller does not respond on behalf of another", SOON, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   b.judge = () => "unknown: n1 is not a member";
@@ -476,7 +479,7 @@ test("a member that does not know the caller does not answer in the name of anot
   await a.untilReport(`refused ${gone}: member ${b.id} (n2) answers at the address of member ${gone}`);
 });
 
-test("members with overlapping protocol versions can talk", SOON, async (t) => {
+test("members with overlapping protocol versions can communicate", SOON, async (t) => {
   const a = await open(t, 1, {}, { protocolMin: 1, protocolMax: 3 });
   const b = await open(t, 2, {}, { protocolMin: 2, protocolMax: 9 });
   introduce(a, b);
@@ -503,7 +506,7 @@ test("removing a peer closes both directions, and changing its address redials",
   assert.equal(a.transport.linkCondition(b.id), undefined);
 });
 
-test("a snapshot connection is dialled when needed and closed when unused, without onUp and onDown", SOON, async (t) => {
+test("a snapshot connection is dialed on demand and closed when idle, without onUp or onDown", SOON, async (t) => {
   const clock = new ManualClock();
   const a = await open(t, 1, { clock, limits: { beatsIdleMax: 3 } });
   const b = await open(t, 2);
@@ -524,7 +527,7 @@ test("a snapshot connection is dialled when needed and closed when unused, witho
   assert.deepEqual(a.reports, [`up ${b.id}`]);
 });
 
-test("a link to a peer that vanished is closed because of its silence", SOON, async (t) => {
+test("a silent connection to a vanished peer is closed", SOON, async (t) => {
   const clock = new ManualClock();
   const a = await open(t, 1, { clock });
   const b = await open(t, 2, { clock });
@@ -546,7 +549,7 @@ test("a link to a peer that vanished is closed because of its silence", SOON, as
   clock.advance(2000);
   assert.deepEqual(a.reports.slice(2), [`down ${b.id}`]);
   assert.match(a.transport.linkCondition(b.id)?.lastFailure ?? "", /sent nothing for too long/);
-  // The side that has accepted the connection closes it later, by itself.
+  // The accepting side closes the connection later, on its own.
   assert.equal(b.transport.connections.accepted, 1);
   for (let beat = 0; beat < 12; beat += 1) {
     clock.advance(2000);
@@ -556,7 +559,7 @@ test("a link to a peer that vanished is closed because of its silence", SOON, as
   assert.ok(a.reports.every((report) => !report.includes(c.id) || report.startsWith("up")));
 });
 
-test("a call of setPeers() from onDown replaces the call that caused it", SOON, async (t) => {
+test("a setPeers() call from onDown supersedes the call that triggered it", SOON, async (t) => {
   const members = [await open(t, 2), await open(t, 3), await open(t, 4)] as const;
   const [b, c, d] = members;
   let downs = 0;
@@ -584,7 +587,7 @@ test("a call of setPeers() from onDown replaces the call that caused it", SOON, 
   assert.equal(a.transport.linkCondition(c.id), undefined);
 });
 
-test("a dial without an answer ends after the time for the handshake", SOON, async (t) => {
+test("an unanswered dial ends after the handshake timeout", SOON, async (t) => {
   const clock = new ManualClock();
   const silent = createServer(() => {});
   await new Promise<void>((resolve) => silent.listen({ host: "127.0.0.1", port: 0 }, resolve));
@@ -607,7 +610,7 @@ test("a dial without an answer ends after the time for the handshake", SOON, asy
   assert.match(a.transport.linkCondition(b)?.lastFailure ?? "", /no handshake within 5000 ms/);
 });
 
-test("a link is closed if the first frame is not a hello", SOON, async (t) => {
+test("a connection is closed if its first frame is not a handshake", SOON, async (t) => {
   const answers: readonly (readonly Uint8Array[])[] = [
     [new TextEncoder().encode("SSH-2.0-OpenSSH_9.6\r\n")],
     [new Uint8Array(100_000)],
@@ -624,7 +627,7 @@ test("a link is closed if the first frame is not a hello", SOON, async (t) => {
   }
 });
 
-test("a member that refuses and then calls is dialled again at once, even if its call comes first", SOON, async (t) => {
+test("a member that rejects and then dials is redialed immediately, even if its dial arrives first", SOON, async (t) => {
   const listener = new RawListener();
   t.after(() => listener.close());
   const a = await open(t, 1);
@@ -640,7 +643,7 @@ test("a member that refuses and then calls is dialled again at once, even if its
   assert.ok(performance.now() - refusedAt < 2_400, "without the call, the next dial comes after 2.5 s at the earliest");
 });
 
-test("the text of a refusal is always shown as one line", SOON, async (t) => {
+test("a rejection's reason is always shown as one line", SOON, async (t) => {
   const listener = new RawListener();
   t.after(() => listener.close());
   listener.onPeer = (peer) => peer.say("control", encodeRefusal("a\nb\u0007"));
@@ -649,7 +652,7 @@ test("the text of a refusal is always shown as one line", SOON, async (t) => {
   await a.untilReport(`refused ${"b".repeat(16)}: a b `);
 });
 
-test("a port in use gives IN_USE, and an invalid or foreign address gives INVALID_ARGUMENT", SOON, async (t) => {
+test("a port in use fails with IN_USE, and an invalid or non-local address with INVALID_ARGUMENT", SOON, async (t) => {
   const a = await open(t, 1);
   const at = a.address.address;
   await assert.rejects(new TestMember(2).open({ listen: at }), (error) => {
@@ -666,7 +669,7 @@ test("a port in use gives IN_USE, and an invalid or foreign address gives INVALI
   }
 });
 
-test("a member can listen by name, by IPv6, or not at all", SOON, async (t) => {
+test("a member can listen on a host name, on IPv6, or not at all", SOON, async (t) => {
   const named = await open(t, 1, { listen: "localhost:0" });
   assert.match(named.address.address, /^localhost:\d+$/);
   const mute = await new TestMember(3).open({ listen: undefined as never });
@@ -691,7 +694,7 @@ test("a member can listen by name, by IPv6, or not at all", SOON, async (t) => {
   await mute.untilReport(`up ${six.id}`);
 });
 
-test("close() finishes at once, can be called twice, and nothing is reported after it", SOON, async (t) => {
+test("close() completes immediately, is idempotent, and nothing is reported after it", SOON, async (t) => {
   const a = await open(t, 1);
   const b = await open(t, 2);
   introduce(a, b);
@@ -709,7 +712,7 @@ test("close() finishes at once, can be called twice, and nothing is reported aft
   await b.untilReport(`down ${a.id}`);
 });
 
-test("a transport that was closed leaves no timer behind", SOON, async () => {
+test("a closed transport leaves no timer behind", SOON, async () => {
   const clock = new ManualClock();
   const a = await new TestMember(1).open({ clock });
   const b = await new TestMember(2).open({ clock });

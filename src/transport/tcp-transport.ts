@@ -1,10 +1,9 @@
 /**
- * Links over TCP, or over TLS with certificates on both sides. Each member dials every other
- * member and sends on the connections that it has dialled. It receives on the connections that it
- * has accepted.
+ * The peer transport over TCP or mutual TLS. Each member dials every other member, sends on its
+ * outbound connections, and receives on its inbound ones.
  *
- * Names of peers are looked up in advance (peer-resolver.ts), and nothing here uses libuv's thread
- * pool. The node decides what the bodies of the frames mean.
+ * Peer names are resolved ahead of time (peer-resolver.ts), and nothing here uses libuv's thread
+ * pool. Frame bodies are interpreted by the node.
  */
 import { isIP } from "node:net";
 import { nextTick } from "node:process";
@@ -22,65 +21,60 @@ import { askPlaces } from "./question.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
 import type { Hello, Lane, PeerAddress, PeerTraffic, Transport, TransportEvents } from "./transport.ts";
 
-/** The options of a transport. */
 export interface TcpTransportOptions {
   /**
-   * Where to listen: "host:port", "unix:PATH", or several of them with commas in between. With
-   * port 0 the system chooses one. If it is absent, the member only dials.
+   * Where to listen: "host:port", "unix:PATH", or a comma-separated list of them. Port 0 picks a
+   * free port. If absent, the member only dials.
    */
   readonly listen?: string;
   /**
-   * If it is absent, links are not encrypted. The caller decides whether that is allowed beyond
-   * loopback (address.ts).
+   * If absent, peer connections are not encrypted. The caller decides whether that is allowed
+   * beyond loopback (address.ts).
    */
   readonly tls?: LinkSecurity;
-  /**
-   * Returns the hello of this member. It is called for each handshake. `memberId` never changes.
-   */
+  /** Returns this member's handshake. Called for each connection. `memberId` never changes. */
   readonly hello: () => Hello;
   readonly events: TransportEvents;
   readonly clock: Clock;
   readonly random: Random;
-  /**
-   * The transport closes the resolver when it is closed. Default: a resolver without a hosts file.
-   */
+  /** Closed together with the transport. Default: a resolver without a hosts file. */
   readonly resolver?: PeerResolver;
   readonly limits?: Partial<TransportLimits>;
   /**
-   * Addresses at which members may be, nobody says which. A peer that is not at its own address is
-   * looked for there.
+   * Addresses at which unspecified members may be found. They are tried for a peer that is not at
+   * its own address.
    */
   readonly hints?: readonly string[];
 }
 
-/** Tells whether the link that this member dials is up, and if not, why. */
+/** Whether an outbound connection is up and, if not, why. */
 export interface LinkCondition {
   readonly up: boolean;
   readonly lastFailure: string | undefined;
 }
 
-/** A Transport over TCP, which also tells the state of its links. */
+/** A Transport over TCP that also reports the state of its connections. */
 export interface TcpTransport extends Transport {
   setTls(tls: TlsConfig): void;
   /** Returns undefined if the member is not a peer. */
   linkCondition(peer: MemberId): LinkCondition | undefined;
-  /** The numbers of accepted connections during and after their handshake. */
+  /** Numbers of handshaking and established inbound connections. */
   readonly connections: { readonly strangers: number; readonly accepted: number };
 }
 
-/** How long the look-up of the host in `listen` may take. */
+/** Timeout for resolving the host in `listen`. */
 const LISTEN_RESOLVE_MS = 5000;
 const CLOSE_MS_MAX = 900;
-/** How many of the places that a caller names are tried. */
+/** Maximum number of a dialing peer's advertised addresses that are tried. */
 const PLACES_MAX = 16;
 
 /**
- * Opens a transport. Rejects with IN_USE if the port is in use, and with INVALID_ARGUMENT for an
- * address that cannot be used or for invalid certificates.
+ * Opens a transport. Rejects with IN_USE if the port is taken, and with INVALID_ARGUMENT for an
+ * unusable address or invalid certificates.
  *
- * onUp and onDown of TransportEvents are called in pairs. onDown is also called when a peer is
- * removed, during setPeers(), but not by close(). Errors thrown by judge() or by the events are
- * not caught and reach the process.
+ * onUp and onDown of TransportEvents are called in pairs. onDown is also called when setPeers()
+ * removes a peer, but not by close(). Errors thrown by judge() or by event handlers propagate as
+ * uncaught exceptions.
  */
 export async function createTcpTransport(options: TcpTransportOptions): Promise<TcpTransport> {
   const resolver = options.resolver ?? new PeerResolver({ clock: options.clock });
@@ -96,7 +90,7 @@ export async function createTcpTransport(options: TcpTransportOptions): Promise<
 
 interface PeerLinks {
   readonly address: string;
-  /** The host names that are looked up for this peer. */
+  /** The host names being resolved for this peer. */
   readonly hosts: readonly string[];
   readonly consensus: OutgoingLink | undefined;
   readonly snapshot: OutgoingLink | undefined;
@@ -109,13 +103,13 @@ class TcpLinks implements TcpTransport {
   readonly #context: LinkContext;
   readonly #listener: Listener | undefined;
   readonly #peers = new Map<MemberId, PeerLinks>();
-  /** The meters of the same members. A meter stays when the address of its member changes. */
+  /** Meters for the same members. A meter survives a change of its member's address. */
   readonly #meters = new Map<MemberId, TrafficMeter>();
-  /** The last call of each member. What is not a peer is forgotten when the peers change. */
+  /** Each member's last inbound dial. Entries for non-peers are dropped when the peers change. */
   readonly #calls = new Map<MemberId, PeerCall>();
-  /** The hosts that were asked a question. */
+  /** The hosts that ask() has contacted. */
   readonly #asked = new Set<string>();
-  /** The number of calls of setPeers(). */
+  /** Number of setPeers() calls. */
   #changes = 0;
   #tls: DialTls | undefined;
   #beat: Timer | undefined;
@@ -197,12 +191,12 @@ class TcpLinks implements TcpTransport {
       if (wanted.get(id) === peer.address) continue;
       this.#peers.delete(id);
       const reason = wanted.has(id) ? "its address has changed" : "it is no peer any more";
-      // If only the address has changed, the connections that the peer has dialled stay open.
+      // If only the address has changed, the peer's inbound connections stay open.
       if (!wanted.has(id)) this.#listener?.closeMember(id, reason);
       peer.consensus?.close(reason);
       peer.snapshot?.close(reason);
       for (const host of peer.hosts) this.#resolver.release(host);
-      // onDown may have called setPeers() again. Its list is then the newer one.
+      // onDown may have reentered setPeers() with a newer list.
       if (this.#changes !== change) return;
     }
     for (const [id, address] of wanted) {
@@ -225,8 +219,8 @@ class TcpLinks implements TcpTransport {
 
   ask(address: string, question: Uint8Array): Promise<Uint8Array> {
     const places = parseMemberPlaces(address) ?? [];
-    // The names stay in the resolver until the transport is closed. Only a node that joins asks,
-    // and it asks again.
+    // The names stay in the resolver until the transport closes. Only a joining node makes these
+    // requests, and it retries.
     for (const place of places) {
       if (!("host" in place) || this.#asked.has(place.host)) continue;
       this.#asked.add(place.host);
@@ -282,8 +276,7 @@ class TcpLinks implements TcpTransport {
     this.#resolver.close();
     const closed = this.#listener?.close();
     if (closed === undefined) return;
-    // All sockets are destroyed, so this takes one turn of the event loop. The timer is there in
-    // case it ever takes longer.
+    // All sockets are destroyed, so this takes one event-loop iteration. The timer is a safeguard.
     await new Promise<void>((resolve) => {
       const timer = this.#options.clock.setTimer(CLOSE_MS_MAX, resolve);
       void closed.then(() => {
@@ -296,8 +289,8 @@ class TcpLinks implements TcpTransport {
   #addPeer(id: MemberId, address: string): void {
     const places = (parseMemberPlaces(address) ?? []).filter((place) => "path" in place || place.port !== 0);
     if (places.length === 0) {
-      // There is no address to dial, as for a member that does not listen. It may still dial this
-      // one.
+      // There is no address to dial, for example because the member does not listen. It may still
+      // dial this one.
       this.#peers.set(id, { address, hosts: [], consensus: undefined, snapshot: undefined });
       return;
     }
@@ -324,7 +317,7 @@ class TcpLinks implements TcpTransport {
   }
 
   async #resolveListen({ host }: Address): Promise<string> {
-    // The name stands for two addresses, whatever a hosts file says.
+    // This name stands for two addresses, regardless of the hosts file.
     if (host === "localhost") return host;
     this.#resolver.retain(host);
     if (this.#resolver.addresses(host).length === 0) {
@@ -341,7 +334,7 @@ class TcpLinks implements TcpTransport {
       });
     }
     const addresses = this.#resolver.addresses(host);
-    // An IPv4 address is preferred, as for the listeners for clients.
+    // Prefer IPv4, as the client listeners do.
     const ip = addresses.find((address) => isIP(address) === 4) ?? addresses[0];
     const problem = this.#resolver.problem(host);
     this.#resolver.release(host);

@@ -1,7 +1,7 @@
 /**
- * Counts the bytes between this member and one other. The sockets count them already, so sending
- * and receiving cost nothing more. This class knows the open connections and adds the totals of
- * those that were closed.
+ * Counts the bytes exchanged with one peer. Sockets already keep these counts, so sending and
+ * receiving incur no extra cost: this class sums the open connections and the totals of closed
+ * ones.
  */
 import { CallTimer } from "../core/time-histogram.ts";
 
@@ -23,7 +23,7 @@ export class TrafficMeter {
     this.#open.add(connection);
   }
 
-  /** Removes a closed connection, whose numbers do not change any more. */
+  /** Removes a closed connection, whose counts are final. */
   remove(connection: MeteredConnection): void {
     if (!this.#open.delete(connection)) return;
     this.#sentBytes += connection.sentBytes;

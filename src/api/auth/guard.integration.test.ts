@@ -1,4 +1,7 @@
-/** Tests what strangers and plain users can make a server keep, and whom they can keep out. */
+/**
+ * Tests that unauthenticated clients and ordinary users cannot exhaust a server's resources or
+ * starve other clients.
+ */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
@@ -30,7 +33,7 @@ test("a denied request releases the memory that it was charged while it waited f
   for (let round = 0; round < 50; round++) assert.equal(await send(11_000), DENIED);
 });
 
-test("a user who takes all scans of a member stops no short range", SOON, async (context) => {
+test("a user who occupies all of a member's scan slots does not block short ranges", SOON, async (context) => {
   const { address, client, engine } = await startWithUsers(context);
   await Promise.all([engine.put("a/1", "1"), engine.put("a/2", "2")]);
   const { calls } = internalsOf(engine)!.context;
@@ -78,7 +81,7 @@ test("a user's limit of scans stops only that user, on every interface", SOON, a
   await assert.rejects(engine.auth.setLimits({ prefix: "a/" }, { scansMax: 1 }), { code: "INVALID_ARGUMENT" });
 });
 
-test("the denied calls of strangers and users keep out no login and no administrator", SOON, async (context) => {
+test("a flood of denied calls starves neither authentication nor administrators", SOON, async (context) => {
   const { engine } = await startWithUsers(context);
   const { gate } = internalsOf(engine)!;
   const flood = [ANONYMOUS, createCaller({ user: "bob" })].map((caller) =>
@@ -88,7 +91,7 @@ test("the denied calls of strangers and users keep out no login and no administr
   for (const outcomes of await Promise.all(flood)) assert.equal(outcomes.at(-1)!.status, "rejected");
 });
 
-test("an observer of an election counts for the limit of watches", SOON, async (context) => {
+test("an election observer counts toward the watch limit", SOON, async (context) => {
   const { address, client, engine } = await startWithUsers(context);
   await engine.auth.setLimits({ user: "ann" }, { watchesMax: 1 });
   await client.call(

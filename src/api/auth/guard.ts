@@ -1,7 +1,7 @@
 /**
- * Stands before the handler of every method, for gRPC, the JSON gateway and WebSockets alike. It finds
- * out who calls, and judges the request by the method's rule. The order of checks is etcd's: the form
- * of the request, the token, the rights, and only then the data.
+ * Authentication and authorization middleware for every method, over gRPC, the JSON gateway and
+ * WebSockets alike. It identifies the caller and authorizes the request according to the method's
+ * rule. Checks run in etcd's order: request validation, token, permissions, and only then the data.
  */
 import type { AuditLog } from "../../client/audit/audit-log.ts";
 import { auditDenial } from "../../client/auth/audited-calls.ts";
@@ -25,11 +25,11 @@ export type CallerHandler = (request: any, call: any, caller: Caller) => unknown
 
 const RECIPE_DENIALS: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("permissionDenied").message]);
 
-/** Each method has one. */
+/** Guards a single method. */
 export class Guard {
   readonly #backend: Backend;
   readonly #audit: AuditLog | undefined;
-  /** The name of the method in the audit log. */
+  /** The method's name in the audit log. */
   readonly #operation: string;
   readonly #gate: Gate;
   readonly #clock: Clock;
@@ -57,11 +57,11 @@ export class Guard {
     this.#logins = logins;
     this.#kind = method.kind;
     this.#rule = method.rule as Rule<unknown>;
-    // A stream of requests has no request beside its call.
+    // A bidirectional handler takes only the call, with no separate request.
     this.#handler = method.kind === "bidi" ? (_request, call, caller) => method.handler(call, caller, caller) : method.handler;
   }
 
-  /** Takes the place of the handler. Most calls pass without a promise. */
+  /** Wraps the handler. Most calls are admitted synchronously. */
   serve(request: unknown, given: CallContext): unknown {
     const call = this.#kind === "bidi" ? (request as CallContext) : given;
     const { judging } = this.#rule;
@@ -89,13 +89,13 @@ export class Guard {
     return this.#rule.needs(request, this.#txnOpsMax);
   }
 
-  /** A member that has not caught up may believe that auth is off, and take a certificate for nobody. */
+  /** A lagging member may think that auth is disabled, and treat a client with a certificate as anonymous. */
   #mayMissCertificate(call: CallContext): boolean {
     return this.#gate.isInDoubt && this.#rule.judging !== "read" && call.peer.certificate !== undefined;
   }
 
   async #serveLater(request: unknown, call: CallContext, identified: Login | Promise<Login>): Promise<unknown> {
-    // The form of the request is checked first, and may throw before the token's answer is awaited.
+    // Request validation comes first, and may throw before the token check is awaited.
     if (identified instanceof Promise) identified.catch(() => {});
     const needs = this.#needs(request);
     const isOfUser = !(identified instanceof Promise) && identified.caller.user !== "";
@@ -110,7 +110,7 @@ export class Guard {
     const held = this.#isHeld ? new HeldCall(call, this.#kind !== "unary") : undefined;
     const result = this.#run(request, call, login, needs, held);
     if (result instanceof Later) return result.promise();
-    // This promise would end a stream whose handler wants to end it itself.
+    // Resolving now would end a stream that its handler intends to end itself.
     if (!(result instanceof Promise) && this.#kind !== "unary") await held?.ended;
     return result;
   }
@@ -120,12 +120,13 @@ export class Guard {
     await gate.open();
     let login = await this.#orBadToken(identified);
     const mustCatchUp = this.#rule.judging === "settled" || this.#mayMissCertificate(call);
-    // Each watch of the stream tells a bad token, as in etcd.
+    // As in etcd, a bad token is reported by each watch on the stream.
     if (login.caller === BAD_TOKEN) return login;
     if (login.caller !== ANONYMOUS) await gate.admit(login.caller, needs, mustCatchUp);
     else {
       if (mustCatchUp || !gate.allows(ANONYMOUS, needs)) await gate.catchUp(ANONYMOUS);
-      // The member may have learned only now that auth is on, and that the caller has a name.
+      // The member may have only just learned that auth is enabled, which gives the caller an
+      // identity.
       login = await this.#orBadToken(this.#logins.identify(call));
       if (login.caller !== BAD_TOKEN) await gate.admit(login.caller, needs);
     }
@@ -147,7 +148,7 @@ export class Guard {
     return this.#rule.judging === "held" || this.#rule.judging === "inBand";
   }
 
-  /** Runs the handler of an admitted call. `needs` are undefined while auth is off. */
+  /** Runs the handler of an admitted call. `needs` is undefined while auth is disabled. */
   #run(request: unknown, call: CallContext, admitted: Login, needs: readonly Need[] | undefined, held?: HeldCall): unknown {
     const { judging, isRecipe } = this.#rule;
     if (admitted.caller.user !== "") this.#backend.onUserCall(call.peer);
@@ -164,7 +165,7 @@ export class Guard {
     return result.catch((error: unknown) => Promise.reject(this.#wireError(error) as Error));
   }
 
-  /** Throws if the request is an operation, and its user or a prefix has had too many. */
+  /** Throws if the request counts as an operation and exceeds the rate limit of its user or a prefix. */
   #count(request: unknown, caller: Caller, needs: readonly Need[] | undefined): void {
     if (this.#rule.isOperation?.(request, this.#txnOpsMax) !== true) return;
     const excess = this.#gate.throttle.take(caller, needs ?? this.#needs(request));
@@ -179,13 +180,13 @@ export class Guard {
     return result.then((answer: unknown) => {
       const refusal = this.refusalOfAnswer({ request, caller, needs, version });
       if (refusal === undefined) return answer;
-      // This releases the revision that the pieces would have been read at.
+      // Releases the revision pinned for the remaining chunks.
       if (answer instanceof LongMessage) void answer.pieces[Symbol.asyncIterator]().return?.();
       throw refusal as Error;
     });
   }
 
-  /** Judges a read again whose answer is there, if the accounts have changed since it was admitted. */
+  /** Reauthorizes a completed read if the auth store has changed since it was admitted. */
   refusalOfAnswer({ request, caller, needs, version }: AdmittedRead): unknown {
     if (this.#gate.accounts.version === version) return undefined;
     const needed = needs ?? this.#needs(request);
@@ -231,7 +232,7 @@ export class Guard {
     }
   }
 
-  /** Throws if the user or a prefix may have no more watches. */
+  /** Throws if the user or a prefix has reached its watch limit. */
   #countWatch(caller: Caller, needs: readonly Need[]): () => void {
     try {
       return this.#gate.throttle.countWatch(caller, needs);
@@ -245,7 +246,7 @@ export class Guard {
     return { ...caller, address: peer.address };
   }
 
-  /** Only the guard's own denials are noted here. Those of a handler are noted where they arise. */
+  /** Audits only the guard's own denials. A handler's denials are audited where they occur. */
   #noteDenial(caller: Caller, needs: readonly Need[], error: unknown): void {
     auditDenial(this.#audit, { caller, operation: this.#operation, needs }, error);
   }
@@ -257,7 +258,7 @@ export class Guard {
   }
 }
 
-/** Resolves with nobody if the token is bad. */
+/** Resolves to the anonymous caller if the token is bad. */
 function callerOf(identified: Login | Promise<Login>): Promise<Caller> {
   return Promise.resolve(identified).then(
     ({ caller }) => caller,
@@ -265,7 +266,7 @@ function callerOf(identified: Login | Promise<Login>): Promise<Caller> {
   );
 }
 
-/** A read, with the version of the accounts by which it was admitted. */
+/** A read, with the auth store version under which it was admitted. */
 export interface AdmittedRead {
   readonly request: unknown;
   readonly caller: Caller;
@@ -273,7 +274,7 @@ export interface AdmittedRead {
   readonly version: number;
 }
 
-/** Passes the answer of a read on, unless its right was revoked meanwhile. */
+/** Forwards a read's response unless the permission was revoked in the meantime. */
 class JudgedAnswer extends Later<unknown> implements LaterListener {
   readonly #guard: Guard;
   readonly #read: AdmittedRead;

@@ -1,13 +1,13 @@
 /**
- * A call that the server can end from outside, when its right or its token has ended. For its
- * handler that looks like a cancellation, so the handler cleans up as it does then.
+ * A call that the server can abort when its permission is revoked or its token expires. The handler
+ * sees an ordinary cancellation and cleans up as usual.
  */
 import type { CallContext, DuplexStream, LongMessage, RpcError } from "../../rpc/index.ts";
 
 type AnyStream = DuplexStream<unknown, unknown>;
 
 export class HeldCall implements AnyStream {
-  /** Resolves when the call is over, however it has ended. */
+  /** Resolves when the call ends, for any reason. */
   readonly ended: Promise<void>;
   /** A unary call has only the methods of CallContext, and its handler uses no others. */
   readonly #call: AnyStream;
@@ -23,12 +23,12 @@ export class HeldCall implements AnyStream {
     call.onCancel((reason) => this.#cancel(reason));
   }
 
-  /** Why the call was cancelled or aborted. */
+  /** Why the call was canceled or aborted. */
   get reason(): RpcError | undefined {
     return this.#reason;
   }
 
-  /** Ends a stream with this error at once, and cancels the handler. */
+  /** Cancels the handler and, for a stream, fails it immediately with this error. */
   abort(reason: RpcError): void {
     if (this.#isStream) this.#call.fail(reason);
     this.#cancel(reason);

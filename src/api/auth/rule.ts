@@ -1,34 +1,39 @@
-/** A rule says what one method needs of its caller, and when that is judged. */
+/** A rule specifies the permissions that a method requires and when they are checked. */
 import type { Need } from "../../core/kv/accounts/judge.ts";
 
 /**
- * When a call is judged. All but the first two are judged before their handler runs.
+ * When a call is authorized. All but the first two are checked before the handler runs.
  *
- *   open     never. Not even its token is looked at
- *   inBand   for each request of the stream, by its handler. A refusal does not end the stream
- *   write    also where its command is applied
- *   read     also when its answer is there
- *   settled  by the leader's accounts, because nobody judges it again
- *   held     also whenever users or roles change, for as long as it lasts
+ *   open     never; the token is not even examined
+ *   inBand   per request on the stream, by the handler; a denial does not end the stream
+ *   write    again when its command is applied
+ *   read     again when its response is ready
+ *   settled  against the leader's auth store, because there is no later check
+ *   held     again whenever users or roles change, for the lifetime of the call
  */
 export type Judging = "open" | "inBand" | "write" | "read" | "settled" | "held";
 
 export interface Rule<Request> {
   readonly judging: Judging;
   /**
-   * Returns the needs of a request. It throws etcd's error for a request of a wrong form, which etcd
-   * tells before it looks at the token. A stream of requests has needs as a whole, and gets none here.
+   * Returns the permissions that a request requires. Throws etcd's error for a malformed request,
+   * which etcd reports before checking the token. A request stream is authorized as a whole, so no
+   * request is passed for it.
    */
   readonly needs: (request: Request, txnOpsMax: number) => readonly Need[];
   /**
-   * Tells whether the guard counts the request for limits of operations. It does not count deletions and
-   * renewals, nor a call whose handler uses the caller's own client, because that counts by itself.
+   * Returns whether the guard counts the request against operation rate limits. Deletions and
+   * renewals are exempt, as are calls whose handler uses the caller's own client, which does its
+   * own counting.
    */
   readonly isOperation?: (request: Request, txnOpsMax: number) => boolean;
-  /** The guard counts this held call for limits of watches, because its handler watches as the application. */
+  /** The guard counts this held call against watch limits, because its handler watches as the application. */
   readonly isWatch?: boolean;
-  /** Locks and elections tell a denial with the code UNKNOWN, as in etcd. */
+  /** As in etcd, locks and elections report a denial with status UNKNOWN. */
   readonly isRecipe?: boolean;
-  /** A held call whose token has become bad is ended this much later. Its handler must judge each request. */
+  /**
+   * Grace period before a held call with an invalidated token is aborted. The handler must
+   * authorize each request itself.
+   */
   readonly graceMs?: number;
 }

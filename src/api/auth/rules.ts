@@ -1,6 +1,6 @@
 /**
- * The rules of all methods, in one table. A new method does not compile without its line.
- * docs/auth.md has the same table for people.
+ * The authorization rules of all methods. A new method does not compile until it has an entry here.
+ * docs/auth.md documents the same table.
  */
 import { prefixEnd } from "../../core/bytes.ts";
 import { NEEDS_ADMIN, NEEDS_NOTHING, NEEDS_USER, type Need } from "../../core/kv/accounts/judge.ts";
@@ -79,7 +79,7 @@ export const RULES: Rules = {
       },
     },
     DeleteRange: { judging: "write", needs: (request) => needsOfWrite(keysOf(request), request.prev_kv) },
-    // Its handler judges a transaction that only reads when the answer is there.
+    // The handler reauthorizes a read-only transaction when its response is ready.
     Txn: {
       judging: "write",
       isOperation: (request, txnOpsMax) => !isDeletion(txnCommand(request, txnOpsMax)),
@@ -88,7 +88,7 @@ export const RULES: Rules = {
     Compact: admin("write"),
   },
   "etcdserverpb.Watch": { Watch: IN_BAND },
-  // The keys of a lease are judged where they are known: in the machine, or in the answer.
+  // A lease's keys are authorized where they are known: in the state machine, or on the response.
   "etcdserverpb.Lease": {
     LeaseGrant: { ...anyUser("write"), isOperation },
     LeaseRevoke: anyUser("write"),
@@ -116,7 +116,7 @@ export const RULES: Rules = {
     Hash: admin("read"),
     HashKV: admin("read"),
     Snapshot: admin("held"),
-    // Only a leader takes this call, and its accounts are the newest.
+    // Only the leader accepts this call, and its auth store is up to date.
     MoveLeader: admin("write"),
     Downgrade: admin("read"),
   },
@@ -165,14 +165,14 @@ export const RULES: Rules = {
         return key === undefined ? NEEDS_USER : needsOfWrite(key, command?.compare_and_swap !== undefined);
       },
     },
-    // The handler refuses too many keys.
+    // The handler rejects a request with too many keys.
     HandleClientRead: {
       judging: "read",
       isOperation,
       needs: ({ keys }) => (keys.length > READ_KEYS_MAX ? NEEDS_USER : [...NEEDS_USER, ...keys.flatMap(read)]),
     },
     HandleClientScan: { judging: "read", isOperation, needs: ({ prefix }) => read({ start: prefix, end: prefixEnd(prefix) }) },
-    // The watch judges its own keys.
+    // The watch authorizes its own keys.
     Watch: anyUser("held"),
     WatchMembership: anyUser("held"),
   },
@@ -182,8 +182,8 @@ export const RULES: Rules = {
     ChangeMember: admin("settled"),
   },
   "d_engine.remote.Remote": {
-    // Each request of the stream is judged by client/auth/call-needs.ts. In the grace its client
-    // gets the answers to the writes under way, such as the one that has turned auth on.
+    // Each request on the stream is authorized by client/auth/call-needs.ts. The grace period lets
+    // the client receive responses to in-flight writes, such as the one that enabled auth.
     Calls: { ...anyUser("held"), graceMs: 800 },
     History: {
       judging: "read",

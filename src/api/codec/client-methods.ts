@@ -1,4 +1,4 @@
-/** The methods of the table of services, in the form in which the gRPC client calls them. */
+/** Turns the service table into method descriptors for the gRPC client. */
 import type { Method, MethodKind } from "../../rpc/index.ts";
 import type { MessageInit, MessageName, ProtoMessage } from "../schema/messages.ts";
 import { SERVICES } from "../schema/tables.ts";
@@ -13,7 +13,7 @@ type MethodOfRow<Row> = Row extends readonly [
   ? Method<MessageInit<Request>, ProtoMessage<Response>, Kind>
   : never;
 
-/** Returns a method with the types of its messages. */
+/** Returns a typed method descriptor. */
 export function clientMethod<Service extends keyof Services, Name extends keyof Services[Service] & string>(
   service: Service,
   name: Name,
@@ -32,8 +32,7 @@ export function untypedMethod(service: string, name: string): Method<unknown, un
     encodeRequest: (message) => encodeProto(request, message as MessageInit<typeof request>),
     decodeRequest: (bytes) => decodeProto(request, bytes),
     encodeResponse: (message) => encodeProto(response, message as MessageInit<typeof response>),
-    // The decoded message has views into the bytes. Without a copy, each would keep the socket's
-    // whole buffer in memory.
+    // Copy, because the decoded message aliases its input and would pin the socket's entire buffer.
     decodeResponse: (bytes) => decodeProto(response, new Uint8Array(bytes)),
   };
 }

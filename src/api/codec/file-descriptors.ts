@@ -1,10 +1,9 @@
-/** Makes the descriptors of the .proto files from the table. Server reflection sends them. */
+/** Builds .proto file descriptors from the schema tables, for server reflection. */
 import { encodeProto } from "./message-codec.ts";
 import { ENUMS, fieldsOf, fieldTypeOf, MESSAGES, type MessageInit, type ScalarKind } from "../schema/messages.ts";
 import { methodRows } from "../schema/services.ts";
 import { PROTO_FILES, SERVICES } from "../schema/tables.ts";
 
-/** A .proto file. */
 export type ProtoFile = (typeof PROTO_FILES)[number];
 
 type DescriptorInit = MessageInit<"google.protobuf.DescriptorProto">;
@@ -55,12 +54,12 @@ export function protoFileNamed(name: string): ProtoFile | undefined {
   return PROTO_FILES.find((file) => file.name === name);
 }
 
-/** Returns the file that defines a message, an enumeration, a service or a method, or undefined. */
+/** Returns the file that defines a message, enum, service or method, or undefined. */
 export function fileOf(symbol: string): ProtoFile | undefined {
   return PROTO_FILES.find((file) => symbol.startsWith(`${file.package}.`));
 }
 
-/** Returns the name of a field in proto3's JSON. */
+/** Returns a field's proto3 JSON name. */
 export function jsonNameOf(field: string): string {
   return field.replaceAll(/_+(.?)/g, (_, letter: string) => letter.toUpperCase());
 }
@@ -75,7 +74,7 @@ function messagesIn(parent: string): DescriptorInit[] {
       const field = fieldsOf(name).map(([fieldName, row]): FieldInit => {
         const { label, kind, name: of } = fieldTypeOf(row);
         const oneofIndex = row[2] === undefined ? undefined : oneofs.indexOf(row[2]);
-        // For tools that do not know optional fields, such a field is the only one in a oneof.
+        // An optional field gets a synthetic oneof, for tools that predate proto3 optional.
         if (label === "optional") declared.push({ name: `_${fieldName}` });
         return {
           name: fieldName,

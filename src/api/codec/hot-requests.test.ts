@@ -1,4 +1,4 @@
-/** Compares the codecs that were written by hand for speed with those of the table. */
+/** Compares the hand-optimized codecs with the table-driven ones. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
@@ -30,7 +30,7 @@ const DECODERS = {
 } as const;
 
 for (const [name, decode] of Object.entries(DECODERS) as [MessageName, (bytes: Uint8Array) => object][]) {
-  void test(`${name}: the decoder by hand returns the same as that of the table`, () => {
+  void test(`${name}: the hand-written decoder matches the table-driven one`, () => {
     fc.assert(
       fc.property(
         messageArbitrary(name),
@@ -48,7 +48,7 @@ for (const [name, decode] of Object.entries(DECODERS) as [MessageName, (bytes: U
   });
 }
 
-/** Returns the decoded message, or that it was refused as malformed. */
+/** Returns the decoded message, or "malformed" if decoding fails. */
 function attempt(decode: () => object): unknown {
   try {
     return { ...decode() };
@@ -104,7 +104,7 @@ function headerOf(revision: number): object {
   return { cluster_id: BigInt(`0x${CLUSTER}`).toString(), member_id: "42", revision: String(revision), raft_term: "7" };
 }
 
-void test("Responses that are written from packed answers have the same content", () => {
+void test("responses encoded directly from packed results have the same content", () => {
   fc.assert(
     fc.property(
       fc.array(kvs, { maxLength: 4 }),
@@ -160,7 +160,7 @@ function packEvents(
   return { revision: 9, bytes: writer.take(), count: events.length, more: false };
 }
 
-void test("Events are encoded once, and each watch gets them with its own id", () => {
+void test("events are encoded once and delivered with each watch's own ID", () => {
   const events = fc.record({ kv: kvs, isDelete: fc.boolean(), before: fc.option(kvs, { nil: undefined }) });
   const ids = fc.bigInt({ min: 0n, max: (1n << 64n) - 1n });
   fc.assert(
@@ -187,7 +187,7 @@ void test("Events are encoded once, and each watch gets them with its own id", (
   );
 });
 
-void test("A response that is too large is cut between events for clients that ask for it", () => {
+void test("an oversized response is fragmented between events for clients that opt in", () => {
   const value = new Uint8Array(700_000);
   const kv = (i: number): UnpackedKv => ({
     key: Uint8Array.of(i),
@@ -208,12 +208,12 @@ void test("A response that is too large is cut between events for clients that a
     parts.flatMap(({ events }) => events.map((event) => event.kv!.key[0])),
     [0, 1, 2, 3, 4, 5, 6],
   );
-  // A single event is never cut.
+  // A single event is never split.
   const huge = packEvents([{ kv: { ...kv(1), value: new Uint8Array(FRAGMENT_BYTES_MAX) }, isDelete: false, before: undefined }]);
   assert.equal(fragmentsOf(encodeEvents([huge])).length, 1);
 });
 
-void test("The tests pack the same bytes as the node", () => {
+void test("the test helpers pack the same bytes as the node", () => {
   fc.assert(
     fc.property(kvs, (kv) => {
       const writer = new ByteWriter();

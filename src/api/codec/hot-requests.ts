@@ -1,6 +1,6 @@
 /**
- * Decoders for the two most frequent requests. They are written by hand and need no table. A test
- * checks that the results are the same as those of message-codec.ts.
+ * Hand-written decoders for the two most frequent requests. A test checks that they agree with the
+ * table-driven decoder in message-codec.ts.
  */
 import { MalformedMessage } from "./malformed-message.ts";
 import { ProtoReader } from "./proto-reader.ts";
@@ -11,7 +11,7 @@ const EMPTY = new Uint8Array(0);
 
 type Writable<T> = { -readonly [Field in keyof T]: T[Field] };
 
-/** Decodes a RangeRequest. Its keys are views of the bytes. Throws MalformedMessage. */
+/** Decodes a RangeRequest. Its keys alias `bytes`. Throws MalformedMessage. */
 export function decodeRangeRequest(bytes: Uint8Array): ProtoMessage<"etcdserverpb.RangeRequest"> {
   const request: Writable<ProtoMessage<"etcdserverpb.RangeRequest">> = {
     key: EMPTY,
@@ -79,7 +79,7 @@ export function decodeRangeRequest(bytes: Uint8Array): ProtoMessage<"etcdserverp
   return request;
 }
 
-/** Decodes a PutRequest. Its key and value are views of the bytes. Throws MalformedMessage. */
+/** Decodes a PutRequest. Its key and value alias `bytes`. Throws MalformedMessage. */
 export function decodePutRequest(bytes: Uint8Array): ProtoMessage<"etcdserverpb.PutRequest"> {
   const request: Writable<ProtoMessage<"etcdserverpb.PutRequest">> = {
     key: EMPTY,
@@ -119,7 +119,7 @@ export function decodePutRequest(bytes: Uint8Array): ProtoMessage<"etcdserverpb.
   return request;
 }
 
-/** Skips an unknown field. A known field with another wire type is malformed. */
+/** Skips an unknown field. A known field with the wrong wire type is malformed. */
 function skipUnknown(reader: ProtoReader, tag: number, last: number): void {
   if (tag >>> 3 <= last) throw new MalformedMessage(`wrong wire type ${tag & 7} for field ${tag >>> 3}`);
   reader.skip(tag);

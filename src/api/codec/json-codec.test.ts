@@ -3,7 +3,7 @@ import { randomBytes } from "node:crypto";
 import { test } from "node:test";
 import { messageToJson, messageToJsonBytes } from "./json-codec.ts";
 
-test("the bytes of a message's JSON are those of its text, with short and long fields of any length", () => {
+test("a message's JSON bytes match its JSON text for fields of any length", () => {
   const kvs = [0, 1, 1_023, 1_024, 1_025, 1_026, 100_000].map((bytes) => ({
     key: randomBytes(bytes),
     value: randomBytes(bytes + 1),
@@ -14,7 +14,7 @@ test("the bytes of a message's JSON are those of its text, with short and long f
   }
 });
 
-test("a field of text cannot take the place of a long field", () => {
+test("a string field is not mistaken for the placeholder of a large field", () => {
   const name = "etcdserverpb.WatchResponse";
   const message = { cancel_reason: "~", events: [{ kv: { value: randomBytes(2_000) } }] };
   assert.equal(Buffer.from(messageToJsonBytes(name, message)).toString(), JSON.stringify(messageToJson(name, message)));

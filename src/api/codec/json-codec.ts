@@ -1,11 +1,10 @@
 /**
- * Translates messages to and from JSON as proto3 defines it and etcd's gateway uses it. 64-bit
- * integers are strings, bytes are base64, and enumerations are names. Fields with default values
- * are left out.
+ * The proto3 JSON mapping, as used by etcd's gateway. 64-bit integers are strings, bytes are
+ * base64, and enums are names. Fields with default values are omitted.
  *
- * When JSON is read, field names may be in snake_case or lowerCamelCase, numbers may be text, and
- * enumerations may be numbers. Unknown fields are ignored. JSON with two possible meanings is
- * refused: a field that appears twice, and two fields of the same oneof.
+ * On input, field names may be snake_case or lowerCamelCase, numbers may be strings, and enums may
+ * be numbers. Unknown fields are ignored. Ambiguous input is rejected: a duplicate field, or two
+ * fields of the same oneof.
  */
 import { jsonNameOf } from "./file-descriptors.ts";
 import { MalformedMessage } from "./malformed-message.ts";
@@ -13,9 +12,9 @@ import { decodeProto, NESTING_MAX } from "./message-codec.ts";
 import { REQUEST_FIELDS_MAX, TooManyFields } from "./request-limits.ts";
 import { ENUMS, fieldsOf, fieldTypeOf, NO_ID, type FieldType, type ProtoMessage, type MessageName } from "../schema/messages.ts";
 
-/** A field of bytes counts as long from this size on. */
+/** Size from which a bytes field is written directly to the output. */
 const LONG_BYTES = 1_024;
-/** Holds the place of a long field in a text. Base64 has no such character. */
+/** Placeholder for a large field in the JSON text. Not in the base64 alphabet. */
 const LONG_MARK = "~";
 
 type Json = string | number | boolean | null | readonly Json[] | { readonly [name: string]: Json };
@@ -42,15 +41,12 @@ function jsonFieldsOf(message: string): ReadonlyMap<string, JsonField> {
   return fields;
 }
 
-/** An integer with this many digits may be too large for a number. */
+/** An integer with this many digits may exceed the safe integer range. */
 const LONG_INTEGER_DIGITS = 16;
 const ZERO = 0x30;
 const NINE = 0x39;
 
-/**
- * Objects may be nested this deeply. It is more than any accepted message needs, and the memory for
- * the levels stays small.
- */
+/** Maximum object nesting depth: more than any valid message needs, yet cheap to track. */
 const LEVELS_MAX = 1_000;
 
 /**
@@ -67,12 +63,12 @@ export function parseJson(text: string, fieldsMax: number = REQUEST_FIELDS_MAX):
 }
 
 /**
- * Puts long integers in quotes. Refuses objects that have the same member twice, because JSON.parse
- * would silently use the last. It does not use a regular expression, which would run out of stack
- * on a text of megabytes.
+ * Quotes long integers, and rejects duplicate object members, of which JSON.parse would silently
+ * keep the last. Scans by hand because a regular expression would overflow the stack on megabytes
+ * of input.
  */
 function quoteLongIntegers(text: string, fieldsMax: number): string {
-  /** The names of the members of all open objects. The innermost object is the last. */
+  /** Member names of each open object, innermost last. */
   const levels: (Set<string> | undefined)[] = [];
   let quoted = "";
   let copied = 0;
@@ -112,14 +108,14 @@ function quoteLongIntegers(text: string, fieldsMax: number): string {
   return copied === 0 ? text : quoted + text.slice(copied);
 }
 
-/** Tells whether a colon follows. */
+/** Returns whether a colon follows. */
 function isMemberName(text: string, end: number): boolean {
   let at = end;
   while (text.charCodeAt(at) <= 0x20) at++;
   return text.charCodeAt(at) === 0x3a;
 }
 
-/** `quoted` is the name with its quotes, as in the text. */
+/** `quoted` is the name as it appears in the input, including its quotes. */
 function noteMember(levels: (Set<string> | undefined)[], quoted: string): void {
   const members = (levels[levels.length - 1] ??= new Set());
   const name = quoted.includes("\\") ? unescaped(quoted) : quoted;
@@ -127,7 +123,7 @@ function noteMember(levels: (Set<string> | undefined)[], quoted: string): void {
   members.add(name);
 }
 
-/** Returns the name in its normal form, because escapes allow several forms. */
+/** Canonicalizes a name, since escapes allow several spellings. */
 function unescaped(quoted: string): string {
   try {
     return JSON.stringify(JSON.parse(quoted));
@@ -136,10 +132,7 @@ function unescaped(quoted: string): string {
   }
 }
 
-/**
- * Returns the offset after the text that begins at `start`. If the text has no end, it is the end
- * of everything.
- */
+/** Returns the offset after the string at `start`, or the input length if it is unterminated. */
 function endOfText(text: string, start: number): number {
   for (let at = start + 1; ;) {
     const quote = text.indexOf('"', at);
@@ -151,18 +144,15 @@ function endOfText(text: string, start: number): number {
   }
 }
 
-/** Returns the message for a value that JSON.parse has returned. Throws only MalformedMessage. */
+/** Converts a parsed JSON value to a message. Throws only MalformedMessage. */
 export function messageFromJson<Name extends MessageName>(name: Name, json: unknown): ProtoMessage<Name> {
-  // The decoded empty message has all fields with their defaults.
+  // Decoding an empty message yields the defaults of all fields.
   const message = { ...decodeProto(name, new Uint8Array(0)) } as Record<string, unknown>;
   readInto(name, json, message, 0);
   return message as ProtoMessage<Name>;
 }
 
-/**
- * Returns the JSON of a message. The message must come from its decoder, or have the fields of its
- * type.
- */
+/** Converts a message to JSON. The message must come from its decoder or have the fields of its type. */
 export function messageToJson(name: MessageName, message: object, textOf: (bytes: Uint8Array) => string = base64Of): Json {
   const json: Record<string, Json> = {};
   const given = message as Readonly<Record<string, unknown>>;
@@ -181,8 +171,8 @@ export function messageToJson(name: MessageName, message: object, textOf: (bytes
 }
 
 /**
- * Returns the JSON text of a message as bytes. Long fields of bytes are written straight into it.
- * As texts, they would be in memory three more times.
+ * Serializes a message to JSON bytes. Large bytes fields are written directly into the output,
+ * which avoids three more copies as strings.
  */
 export function messageToJsonBytes(name: MessageName, message: object): Uint8Array {
   const long: Uint8Array[] = [];
@@ -194,7 +184,7 @@ export function messageToJsonBytes(name: MessageName, message: object): Uint8Arr
   const text = JSON.stringify(json);
   if (long.length === 0) return Buffer.from(text);
   const parts = text.split(LONG_MARK);
-  // A field of text may have the mark in it too.
+  // A string field may also contain the placeholder.
   if (parts.length !== long.length + 1) return Buffer.from(JSON.stringify(messageToJson(name, message)));
   let length = Buffer.byteLength(text);
   for (const bytes of long) length += 4 * Math.ceil(bytes.length / 3) - LONG_MARK.length;
@@ -245,7 +235,7 @@ function readInto(name: string, json: unknown, message: Record<string, unknown>,
   for (const [key, value] of Object.entries(json)) {
     const field = fields.get(key);
     if (field === undefined) continue;
-    // A field has two names, and only one field of a oneof may appear.
+    // A field may appear under either of its two names, and only one field of a oneof may be set.
     if (seen.has(field.name)) throw new MalformedMessage(`${key} appears twice`);
     seen.add(field.name);
     if (value === null) continue;
@@ -292,7 +282,7 @@ function scalarFromJson(key: string, type: FieldType, json: unknown, depth: numb
   }
 }
 
-/** Accepts both alphabets of base64, with or without padding. */
+/** Accepts standard and URL-safe base64, with or without padding. */
 function isBase64(text: string): boolean {
   const rest = text.length % 4;
   return rest !== 1 && (rest === 0 ? /^[A-Za-z0-9+/_-]*={0,2}$/ : /^[A-Za-z0-9+/_-]*$/).test(text);

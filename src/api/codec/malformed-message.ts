@@ -1,6 +1,6 @@
 /** The only error that the decoders throw. */
 
-/** The bytes are not a valid message of their type. `message` says why. */
+/** The bytes are not a valid message of the expected type. */
 export class MalformedMessage extends Error {
   override readonly name = "MalformedMessage";
 }

@@ -1,6 +1,6 @@
 /**
- * Compares codecs, JSON and descriptors with another implementation of protobuf, using random
- * messages and random bytes.
+ * Compares the codecs, JSON mapping and descriptors with another protobuf implementation, using
+ * random messages and random bytes.
  */
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
@@ -17,7 +17,7 @@ import { PROTO_FILES } from "../schema/tables.ts";
 import type { MessageName } from "../schema/messages.ts";
 import { messageArbitrary, SERVED } from "../test/messages.ts";
 
-/** The .proto files are beside the sources. */
+/** The .proto files are in the source tree. */
 const PROTO_DIRECTORY = fileURLToPath(new URL("../../../src/api/proto/", import.meta.url));
 
 function registryOf(): FileRegistry {
@@ -31,7 +31,7 @@ const registry = registryOf();
 const optionsOfJson = { useProtoFieldName: true } as const;
 
 for (const name of SERVED) {
-  void test(`${name}: bytes and JSON are the same as in another implementation`, () => {
+  void test(`${name}: binary and JSON encodings match another implementation`, () => {
     const schema = registry.getMessage(name)!;
     fc.assert(
       fc.property(messageArbitrary(name), (message) => {
@@ -52,7 +52,7 @@ for (const name of SERVED) {
   });
 }
 
-void test("Any bytes that are not a message are refused with MalformedMessage", () => {
+void test("invalid bytes are rejected with MalformedMessage", () => {
   const name = fc.constantFrom(...SERVED);
   const mutated = name.chain((of) =>
     fc.tuple(
@@ -84,7 +84,7 @@ function onlyRefused(name: MessageName, bytes: Uint8Array): void {
   }
 }
 
-void test("Messages that are nested too deeply are refused", () => {
+void test("messages nested too deeply are rejected", () => {
   let bytes: Uint8Array = new Uint8Array(0);
   for (let i = 0; i < 250; i++) {
     const inner = bytes;
@@ -98,7 +98,7 @@ void test("Messages that are nested too deeply are refused", () => {
   assert.throws(() => messageFromJson("etcdserverpb.TxnRequest", json), MalformedMessage);
 });
 
-/** Returns a message that has these bytes as the field with this number. */
+/** Returns a message with `bytes` as field number `field`. */
 function nested(bytes: Uint8Array, field: number): Uint8Array {
   const length: number[] = [];
   for (let left = bytes.length; ; left >>>= 7) {
@@ -108,21 +108,21 @@ function nested(bytes: Uint8Array, field: number): Uint8Array {
   return Uint8Array.from([field * 8 + 2, ...length, ...bytes]);
 }
 
-void test("Unknown fields of every wire type are ignored", () => {
+void test("unknown fields of every wire type are ignored", () => {
   const unknown = [
-    [0xa0, 0x06, 0x96, 0x01], // a varint
+    [0xa0, 0x06, 0x96, 0x01], // varint
     [0xa1, 0x06, 1, 2, 3, 4, 5, 6, 7, 8], // 64 bits
     [0xa2, 0x06, 3, 0xff, 0xff, 0xff], // bytes
-    [0xa3, 0x06, 0x0a, 1, 7, 0xa4, 0x06], // a group with a field in it
+    [0xa3, 0x06, 0x0a, 1, 7, 0xa4, 0x06], // group containing a field
     [0xa5, 0x06, 1, 2, 3, 4], // 32 bits
   ].flat();
   const bytes = Uint8Array.from([...unknown, 0x0a, 1, 0x61, ...unknown, 0x10, 5, ...unknown]);
   assert.deepEqual({ ...decodeProto("v3lockpb.LockRequest", bytes) }, { name: Uint8Array.of(0x61), lease: "0000000000000005" });
 });
 
-void test("Integers beyond 2^53 become 2^53 - 1, and ids keep all their bits", () => {
+void test("integers above 2^53 are clamped to 2^53 - 1, while IDs keep all their bits", () => {
   const most = encodeProto("etcdserverpb.LeaseGrantRequest", { ID: "7fffffffffffffff" });
-  // The message has the number of field 1 and the bytes of field 2.
+  // Combine the tag of field 1 with the value of field 2.
   const large = Uint8Array.from([0x08, ...most.subarray(1)]);
   assert.equal(decodeProto("etcdserverpb.LeaseGrantRequest", large).TTL, Number.MAX_SAFE_INTEGER);
   const least = Uint8Array.from([0x08, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x01]);
@@ -136,8 +136,8 @@ interface Definition {
   readonly fileDescriptorProtos?: readonly Uint8Array[];
 }
 
-void test("Reflection sends the same definitions as the .proto files", () => {
-  // @grpc/grpc-js includes this parser of .proto files.
+void test("reflection serves the same definitions as the .proto files", () => {
+  // This .proto parser is a dependency of @grpc/grpc-js.
   const require = createRequire(createRequire(import.meta.url).resolve("@grpc/grpc-js"));
   const loader = require("@grpc/proto-loader") as {
     loadSync(files: readonly string[], options: object): Readonly<Record<string, Definition>>;
@@ -159,10 +159,7 @@ void test("Reflection sends the same definitions as the .proto files", () => {
   }
 });
 
-/**
- * Returns the parts of a descriptor that must be the same. Files may have other names, and the
- * names of types may be relative.
- */
+/** Normalizes a descriptor for comparison. File names may differ, and type names may be relative. */
 function comparable(value: unknown, key = ""): unknown {
   if (Array.isArray(value)) {
     const items = value.map((item) => comparable(item)) as { name?: string }[];
@@ -183,7 +180,7 @@ function comparable(value: unknown, key = ""): unknown {
   return Object.fromEntries(entries.map(([name, inner]) => [name, comparable(inner, name)]));
 }
 
-test("JSON with two possible meanings is refused", () => {
+test("ambiguous JSON is rejected", () => {
   const read = (name: MessageName, text: string): unknown => messageFromJson(name, parseJson(text));
   const refused: readonly (readonly [MessageName, string])[] = [
     ["etcdserverpb.RequestOp", '{"request_put":{"key":"YQ=="},"request_delete_range":{"key":"Yg=="}}'],
@@ -196,8 +193,8 @@ test("JSON with two possible meanings is refused", () => {
     ["etcdserverpb.PutRequest", `${'{"a":'.repeat(5_000)}1${"}".repeat(5_000)}`],
   ];
   for (const [name, text] of refused) assert.throws(() => read(name, text), MalformedMessage, text.slice(0, 100));
-  // These have only one meaning: the same name in two objects or as a value, and another member
-  // without a value.
+  // These are unambiguous: a name repeated in another object or as a value, and a second member
+  // with no value.
   read("etcdserverpb.TxnRequest", '{"success":[{"request_put":{"key":"YQ=="}},{"request_put":{"key":"YQ=="}}]}');
   assert.deepEqual(parseJson('{"a":"b","b":["a","a",{"a":"{"}],"c":"a"}'), { a: "b", b: ["a", "a", { a: "{" }], c: "a" });
   read("etcdserverpb.RequestOp", '{"request_put":null,"request_range":{"key":"YQ=="}}');

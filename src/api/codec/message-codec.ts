@@ -1,9 +1,8 @@
 /**
- * The codecs of all messages. One decoder and one encoder follow the table of fields
- * (schema/messages.ts). Unknown fields are skipped. Unknown values of enumerations stay numbers, so
- * that the reader can refuse them. Decoded bytes fields are views of the given bytes. The most
- * frequent messages have their own codecs (hot-requests.ts, kv-responses.ts, watch-responses.ts). A
- * test compares these with the ones here.
+ * A table-driven protobuf encoder and decoder for all messages (schema/messages.ts). Unknown fields
+ * are skipped. Unknown enum values are kept as numbers so that the consumer can reject them.
+ * Decoded bytes fields alias the input. The most frequent messages have hand-written codecs
+ * (hot-requests.ts, kv-responses.ts, watch-responses.ts), which a test checks against this one.
  */
 import { MalformedMessage } from "./malformed-message.ts";
 import { ProtoReader, WIRE_BYTES, WIRE_VARINT } from "./proto-reader.ts";
@@ -19,7 +18,7 @@ import {
   type ScalarKind,
 } from "../schema/messages.ts";
 
-/** How deeply messages may be nested. Deeper ones are refused. */
+/** Maximum message nesting depth. */
 export const NESTING_MAX = 100;
 
 /** The limit on fields for the message that is being decoded, and how many have been read. */
@@ -34,7 +33,7 @@ interface Field {
   readonly kind: ScalarKind;
   readonly isId: boolean;
   readonly repeated: boolean;
-  /** The field is undefined if it is absent. It is written even if it has its default value. */
+  /** Explicit presence: undefined when absent, and encoded even if it has the default value. */
   readonly explicit: boolean;
   readonly oneof: string | undefined;
   /** The other fields of the same oneof. */
@@ -47,7 +46,7 @@ interface Field {
 interface Plan {
   readonly name: string;
   readonly fields: readonly Field[];
-  /** The fields by their numbers. The array has holes. */
+  /** Sparse array of the fields, indexed by field number. */
   readonly byNumber: readonly (Field | undefined)[];
 }
 
@@ -114,7 +113,7 @@ export function decodeProto<Name extends MessageName>(
   return decode(planOf(name), new ProtoReader(bytes), undefined, 0) as ProtoMessage<Name>;
 }
 
-/** Encodes a message. Its values are not checked, because they never come from outside. */
+/** Encodes a message. Values are not validated, because they never come from untrusted input. */
 export function encodeProto<Name extends MessageName>(name: Name, message: MessageInit<Name>): Uint8Array {
   const writer = new ProtoWriter();
   encode(planOf(name), message as Shape, writer);
@@ -145,7 +144,7 @@ function decode(plan: Plan, reader: ProtoReader, into: Shape | undefined, depth:
       const length = reader.length();
       const inner = new ProtoReader(reader.bytes, reader.at, reader.at + length);
       reader.at += length;
-      // If a message field appears twice, the two messages are merged.
+      // Multiple occurrences of a singular message field are merged.
       const before = field.repeated ? undefined : (message[field.name] as Shape | undefined);
       const value = decode(planOf(field.of), inner, before, depth + 1);
       if (field.repeated) addElement(message, field, value);
@@ -197,10 +196,7 @@ function decodeScalar(field: Field, reader: ProtoReader): unknown {
   }
 }
 
-/**
- * Returns a message with default values. It has all fields, so that all messages of a type have the
- * same shape.
- */
+/** Returns a message with every field set to its default, so that all messages of a type share one shape. */
 function emptyOf(plan: Plan): Shape {
   const message: Shape = {};
   for (const { name, repeated, explicit, defaultValue } of plan.fields)

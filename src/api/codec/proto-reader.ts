@@ -1,7 +1,7 @@
 /**
- * Reads the wire format of protobuf: tags, varints, lengths and unknown fields. It compares every
- * length with the bytes that are left, and throws MalformedMessage for invalid input. It does not
- * know the fields of messages. message-codec.ts does.
+ * Reads the protobuf wire format: tags, varints, lengths and unknown fields. Every length is
+ * bounds-checked, and invalid input throws MalformedMessage. Message schemas are left to
+ * message-codec.ts.
  */
 import { hexOfWords } from "../../core/bytes.ts";
 import { decodeText } from "../../host/text.ts";
@@ -17,7 +17,7 @@ export const WIRE_FIXED32 = 5;
 
 const GROUPS_MAX = 32;
 
-/** Reads the bytes of one message from the front. */
+/** A cursor over the bytes of one message. */
 export class ProtoReader {
   readonly bytes: Uint8Array;
   at: number;
@@ -45,7 +45,7 @@ export class ProtoReader {
     return this.#low;
   }
 
-  /** Reads an int32 or an enumeration, which is the low 32 bits with their sign. */
+  /** Reads an int32 or an enum: the low 32 bits, signed. */
   int32(): number {
     this.#varint();
     return this.#low | 0;
@@ -61,10 +61,7 @@ export class ProtoReader {
     return (this.#low | this.#high) !== 0;
   }
 
-  /**
-   * Reads a signed integer. Values beyond 2^53 - 1 become 2^53 - 1 with the same sign. No number
-   * that is counted here gets so large.
-   */
+  /** Reads a signed integer, clamped to ±(2^53 - 1). No counter here gets that large. */
   int64(): number {
     const byte = this.bytes[this.at]!;
     if (byte < 0x80 && this.at < this.end) {
@@ -93,7 +90,7 @@ export class ProtoReader {
     return hexOfWords(high, low);
   }
 
-  /** Reads bytes, as a view. */
+  /** Reads a bytes field without copying. */
   view(): Uint8Array {
     const length = this.length();
     const at = this.at;
@@ -109,7 +106,7 @@ export class ProtoReader {
     return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString("latin1");
   }
 
-  /** Reads a length, and checks that so many bytes are left. */
+  /** Reads a length and checks that it fits in the remaining input. */
   length(): number {
     const byte = this.bytes[this.at]!;
     let length = byte;

@@ -1,10 +1,10 @@
 /**
- * Writes the wire format of protobuf from the end to the front. So the length of a field is known
- * when it is written before the field, and nothing is written twice. Callers must write the fields
- * in descending order. kv-responses.ts writes messages whose size can be computed first.
+ * Writes the protobuf wire format back to front, so that a field's length is known by the time its
+ * prefix is written and nothing is written twice. Callers must write fields in descending order.
+ * Messages whose size can be computed up front are written by kv-responses.ts instead.
  */
 
-/** One message, which is written backwards. */
+/** Builds one message, back to front. */
 export class ProtoWriter {
   #buffer: Buffer;
   #start: number;
@@ -14,7 +14,7 @@ export class ProtoWriter {
     this.#start = capacityBytes;
   }
 
-  /** The number of bytes that were written. */
+  /** Number of bytes written. */
   get length(): number {
     return this.#buffer.length - this.#start;
   }
@@ -110,7 +110,7 @@ export function writeVarint(buffer: Uint8Array, at: number, value: number): numb
   return next;
 }
 
-/** Returns the size of 64 bits as a varint. They are given as two words. */
+/** Returns the varint size of a 64-bit value given as two 32-bit words. */
 export function wordsBytes(high: number, low: number): number {
   if (high === 0) return varintBytes(low);
   let bytes = 5;
@@ -118,7 +118,7 @@ export function wordsBytes(high: number, low: number): number {
   return bytes;
 }
 
-/** Writes 64 bits as a varint, and returns the offset after it. They are given as two words. */
+/** Writes a 64-bit value, given as two 32-bit words, as a varint. Returns the offset after it. */
 export function writeWords(buffer: Uint8Array, at: number, high: number, low: number): number {
   if (high === 0) return writeVarint(buffer, at, low);
   let next = at;

@@ -1,6 +1,6 @@
-/** A map with keys of text that forgets its oldest entries when its keys need too much memory. */
+/** A string-keyed map that evicts its oldest entries when its keys exceed a memory limit. */
 
-/** An entry needs this many bytes besides the characters of its key. It is an estimate. */
+/** Estimated per-entry overhead, excluding the key's characters. */
 const ENTRY_BYTES = 256;
 
 export class BoundedMap<V> {
@@ -16,7 +16,7 @@ export class BoundedMap<V> {
     return this.#entries.get(key);
   }
 
-  /** Makes the entry the newest one. */
+  /** Inserts or replaces the entry, making it the newest. */
   set(key: string, value: V): void {
     this.delete(key);
     this.#entries.set(key, value);

@@ -40,10 +40,7 @@ function keySetOf(kids: readonly (keyof typeof PAIRS)[]): string {
   return JSON.stringify({ keys: kids.map((kid) => ({ kid, ...PAIRS[kid].publicKey.export({ format: "jwk" }) })) });
 }
 
-/**
- * Starts an issuer with https. The test may change which keys it publishes, or how it answers for
- * them.
- */
+/** Starts an HTTPS issuer. Tests can change the keys that it publishes or override its key response. */
 async function startIssuer(t: TestContext, tls = { cert: CERTIFICATE, key: KEY }) {
   const state = {
     published: ["one"] as (keyof typeof PAIRS)[],
@@ -69,7 +66,7 @@ async function startIssuer(t: TestContext, tls = { cert: CERTIFICATE, key: KEY }
   return { state, sign, oidc: { issuer, audience: "store", ca: CERTIFICATE } };
 }
 
-test("a token of the issuer names an account, and only a token for this audience counts", async (t) => {
+test("an issuer's token identifies a user and must match the audience", async (t) => {
   const { oidc, sign, state } = await startIssuer(t);
   const startedAt = performance.now();
   const { client } = await startWithAccounts(t, { oidc });
@@ -91,7 +88,7 @@ test("a token of the issuer names an account, and only a token for this audience
   assert.ok(state.fetches <= 2 + (performance.now() - startedAt) / 5_000, "tokens of unknown keys cause no flood of fetches");
 });
 
-test("a claim may list the roles, and root counts only where a setting says so", async (t) => {
+test("a claim can list roles, but root is honored only if configured", async (t) => {
   const { oidc, sign } = await startIssuer(t);
   const withRoles = { ...oidc, userClaim: "email", rolesClaim: "access.roles" };
   const as = (roles: unknown, more = {}) => sign({ email: "ann", access: { roles }, ...more });
@@ -126,7 +123,7 @@ function verifierOf(t: TestContext, oidc: OidcOptions) {
   return { clock, warnings, verify };
 }
 
-test("new keys of the issuer are found, withdrawn keys end, and the last keys outlast its outage by a day", async (t) => {
+test("new issuer keys are discovered, withdrawn keys are dropped, and cached keys survive an outage for a day", async (t) => {
   const { oidc, sign, state } = await startIssuer(t);
   const { clock, warnings, verify } = verifierOf(t, oidc);
   const first = await verify(sign({}));
@@ -306,7 +303,7 @@ test("the issuer is reached through the proxy in HTTPS_PROXY or HTTP_PROXY, and 
   assert.match(await outcomeVia({ HTTPS_PROXY: address }, "https://issuer.test/keys"), /rejected CONNECT with HTTP status 407/);
 });
 
-test("an issuer needs https and a certificate that is trusted", async (t) => {
+test("an issuer requires HTTPS and a trusted certificate", async (t) => {
   assert.throws(() => resolveLoginOptions({ oidc: { issuer: "http://127.0.0.1.example", audience: "a" } }), /with https/);
   const { oidc, sign } = await startIssuer(t);
   const { client } = await startWithAccounts(t, { oidc: { ...oidc, ca: undefined } });

@@ -14,11 +14,11 @@ import { loadJose, type Signatures } from "./signatures.ts";
 import { TOKEN_ALGORITHMS } from "./token-keys.ts";
 import { badToken, type KnownToken, type LoginWarning } from "./tokens.ts";
 
-/** A published key is no secret, so HMAC would prove nothing. */
+/** HMAC is excluded because a published key is not secret. */
 const ALGORITHMS = [...TOKEN_ALGORITHMS.filter((name) => !name.startsWith("HS")), "Ed25519"];
-/** The issuer's clock may be ahead by this many seconds. A token never lives longer for that. */
+/** Tolerated clock skew when the issuer is ahead. It never extends a token's lifetime. */
 const CLOCK_AHEAD_SECONDS = 60;
-/** Marks the names of people who have no account, so that logs never take them for one. */
+/** Prefix for identities with no local user, so that logs cannot confuse the two. */
 const OUTSIDE_PREFIX = "oidc:";
 /** A token that several keys could have signed, because it has no key id, is checked against at most this many. */
 const CANDIDATE_KEYS_MAX = 4;
@@ -89,7 +89,7 @@ export class IssuerTokens {
     const found = clock.wallNow() >= endsAtMs ? "it has expired" : (this.#audienceProblem(claims) ?? this.#identify(claims));
     if (typeof found === "string") throw this.#rejection("verified", asker, found);
     const { caller, accountsRevision } = found;
-    // The token is verified again from time to time, because the issuer may withdraw its key.
+    // Reverify periodically, because the issuer may withdraw its key.
     const knownUntilMs = Math.min(endsAtMs, clock.wallNow() + ISSUER_KEYS_FRESH_MS);
     const hasCurrentRoles = (): boolean => accountsRevision === undefined || accountsRevision === this.#parts.accounts().revision;
     return { caller, endsAtMs, use: () => clock.wallNow() < knownUntilMs && hasCurrentRoles() };
@@ -106,7 +106,7 @@ export class IssuerTokens {
     return badToken(reason);
   }
 
-  /** Resolves with undefined if none of these keys has signed the token. */
+  /** Resolves to undefined if none of these keys signed the token. */
   #open(token: string, keys: JWTVerifyGetKey, asker: Asker): Promise<JWTPayload | undefined> {
     const terms = {
       issuer: [...this.#issuers],
@@ -155,7 +155,7 @@ export class IssuerTokens {
     const withoutRoot = allowRoot !== true;
     if (!isAccountName(name))
       return `its claim ${shown(userClaim)} is not a user name; its claims are ${shown(Object.keys(claims))}`;
-    // At many issuers, people may enter any address before they have proved that it is theirs.
+    // Many issuers let users enter any email address before proving that they own it.
     if (userClaim === "email" && String(claims["email_verified"] ?? true) !== "true") return "its email is not verified";
     if (rolesClaim === undefined) return { caller: createCaller({ user: name, withoutRoot }) };
     const user = OUTSIDE_PREFIX + name;

@@ -1,4 +1,4 @@
-/** The option `auth` of serve(): how clients show who they are. It is checked here. */
+/** Defines and validates the `auth` option of serve(), which configures client authentication. */
 import { accessSync, constants } from "node:fs";
 import { BCRYPT_COSTS } from "../../client/auth/passwords.ts";
 import { readPem } from "../../client/certificates/certificate.ts";
@@ -7,7 +7,7 @@ import { invalidArgument } from "../../errors.ts";
 import { isLoopback } from "../../host/address.ts";
 import { resolveKeySource, type KeySource, type SignedTokenOptions } from "./token-keys.ts";
 
-/** An outside issuer of tokens, which speaks OpenID Connect. */
+/** An external OpenID Connect token issuer. */
 export interface OidcOptions {
   /**
    * The issuer, exactly as its tokens name it. Without `jwksUrl` and `jwksFile` it is the base URL
@@ -26,45 +26,45 @@ export interface OidcOptions {
   readonly bearerTokenFile?: string | undefined;
   /** Permits fetching keys over plain http. Anybody on that network can then forge tokens. Default false. */
   readonly allowHttp?: boolean | undefined;
-  /** The claim that names the user. Default "sub". Dots lead into objects, as in "a.b". */
+  /** The claim that holds the user name. Default "sub". Dots select nested properties, as in "a.b". */
   readonly userClaim?: string | undefined;
   /**
-   * The claim that lists the roles. A person then needs no account, and is called "oidc:NAME". If
-   * this option is missing, the user claim names an account, and that account's roles count.
+   * The claim that lists the roles. If set, callers need no local user and are named "oidc:NAME".
+   * If omitted, the user claim names a local user, whose roles apply.
    */
   readonly rolesClaim?: string | undefined;
-  /** Lets the role root count for the issuer's tokens. Default false. */
+  /** Honors the root role for this issuer's tokens. Default false. */
   readonly allowRoot?: boolean | undefined;
-  /** The authorities of the issuer's certificate, as a path or PEM. Default: those of Node.js. */
+  /** CAs for verifying the issuer's certificate, as a path or PEM. Default: those that Node.js trusts. */
   readonly ca?: string | Uint8Array | undefined;
 }
 
-/** The parts of a client's certificate that can name its user. */
+/** The client certificate fields that can supply the user name. */
 export const CERTIFICATE_USERS = ["cn", "dns", "uri", "email", "none"] as const;
 
-/** How clients log in. All members of a cluster should have the same. */
+/** Client authentication settings. They should be the same on all members. */
 export interface AuthOptions {
   /**
-   * The life of a token, in milliseconds, from 1,000 to a year. Default 300,000. It counts from
-   * the last use of a simple token, and from the issue of a signed one.
+   * Token TTL in milliseconds, from 1,000 to one year. Default 300,000. Measured from the last use
+   * of a simple token, and from the issue time of a signed one.
    */
   readonly tokenTtlMs?: number | undefined;
   /** Issues signed tokens (JWT). Default: etcd's simple tokens. */
   readonly signedTokens?: SignedTokenOptions | undefined;
-  /** Also accepts the tokens of this issuer. */
+  /** Also accepts tokens from this issuer. */
   readonly oidc?: OidcOptions | undefined;
-  /** The cost of the passwords that clients set, from 4 to 31. Default 10. */
+  /** bcrypt cost for passwords that clients set, from 4 to 31. Default 10. */
   readonly bcryptCost?: number | undefined;
   /**
-   * Chooses the name of the user when a call has a verified certificate and no token: the common
-   * name, the first alternative name of one kind, or nothing. Default "cn".
+   * Source of the user name for a call with a verified certificate and no token: the common name,
+   * the first subject alternative name of the given type, or none. Default "cn".
    */
   readonly certificateUser?: (typeof CERTIFICATE_USERS)[number] | undefined;
-  /** Ends a stream with UNAVAILABLE when its token expires. Default false, as with etcd. */
+  /** Terminates a stream with UNAVAILABLE when its token expires. Default false, as in etcd. */
   readonly endStreamsWithToken?: boolean | undefined;
 }
 
-/** The options after all checks, with defaults. They can be sent to another thread. */
+/** Validated options with defaults applied. Can be sent to another thread. */
 export interface LoginOptions {
   readonly tokenTtlMs: number;
   readonly signedTokens: KeySource | undefined;
@@ -94,12 +94,12 @@ const KNOWN_OIDC = new Set([
   ...["issuer", "issuerAliases", "audience", "userClaim", "rolesClaim", "allowRoot"],
   ...["jwksUrl", "jwksFile", "bearerTokenFile", "allowHttp", "ca"],
 ]);
-/** Etcd has the same default. */
+/** Same default as etcd. */
 const TOKEN_TTL_MS = 300_000;
-/** The shortest and the longest life of a token, in milliseconds. */
+/** Minimum and maximum token TTL, in milliseconds. */
 export const TOKEN_TTLS = { min: 1_000, max: 31_536_000_000 } as const;
 
-/** Checks the options, and reads the keys. Throws INVALID_ARGUMENT. */
+/** Validates the options and loads the keys. Throws INVALID_ARGUMENT. */
 export function resolveLoginOptions(options: AuthOptions = {}): LoginOptions {
   checkOptions(options, KNOWN, "auth");
   const { tokenTtlMs = TOKEN_TTL_MS, bcryptCost = BCRYPT_COSTS.usual, certificateUser = "cn" } = options;

@@ -26,10 +26,7 @@ import {
 
 const TOO_MANY = "8 etcdserver: too many requests";
 
-/**
- * Returns the processor time of the whole process, in milliseconds. Other processes do not change
- * it.
- */
+/** Returns the process-wide CPU time in milliseconds, which other processes do not affect. */
 async function processorMs(work: () => Promise<unknown>): Promise<number> {
   const before = process.cpuUsage();
   await work();
@@ -37,7 +34,7 @@ async function processorMs(work: () => Promise<unknown>): Promise<number> {
   return (user + system) / 1_000;
 }
 
-test("a token is taken from the headers as etcd takes it", async (t) => {
+test("tokens are read from headers as in etcd", async (t) => {
   const { client } = await startWithAccounts(t);
   const token = await logIn(client, "ann");
   assert.match(token, /^[a-zA-Z]{16}\.\d+$/);
@@ -57,7 +54,7 @@ test("a token is taken from the headers as etcd takes it", async (t) => {
   for (const [headers, expected] of rows) assert.equal(await readWith(client, headers), expected, headers.join(" "));
 });
 
-test("with auth off any token is fine, and old tokens are bad when it is on again", async (t) => {
+test("any token is accepted while auth is disabled, and old tokens are invalid once it is re-enabled", async (t) => {
   const { client, engine } = await startWithAccounts(t);
   const token = await logIn(client, "ann");
   assert.equal(await readWith(client, token), "ok");
@@ -68,7 +65,7 @@ test("with auth off any token is fine, and old tokens are bad when it is on agai
   for (const old of [token, "junk"]) assert.equal(await readWith(client, old), BAD_TOKEN);
 });
 
-test("equal logins share one bcrypt, later ones need none, and a missing user costs as much as a wrong password", async (t) => {
+test("identical authentications share one bcrypt, later ones skip it, and an unknown user costs as much as a wrong password", async (t) => {
   const { client, engine } = await startWithAccounts(t);
   await engine.auth.addUser({ name: "bob", password: "bob" });
   await engine.auth.addUser({ name: "keyless" });
@@ -76,7 +73,7 @@ test("equal logins share one bcrypt, later ones need none, and a missing user co
   t.after(() => server.close({ timeoutMs: 0 }));
   const usual = new WireClient(t, server.addresses[0]!);
   const many = (to: WireClient, name: string) => Promise.all(Array.from({ length: 30 }, () => logIn(to, name)));
-  await Promise.all([many(client, "ann"), many(usual, "ann")]); // This starts the threads, and warms up.
+  await Promise.all([many(client, "ann"), many(usual, "ann")]); // Start and warm up the threads.
   const costOf = (name: string) => processorMs(async () => assert.equal(await outcomeOf(logIn(usual, name, "wrong")), WRONG));
   const wrongMs = await costOf("bob");
   for (const name of ["nobody", "keyless"]) assert.ok((await costOf(name)) > wrongMs / 4, name);
@@ -88,7 +85,7 @@ test("equal logins share one bcrypt, later ones need none, and a missing user co
   for (const password of ["", "bob\0", "bob".repeat(30)]) assert.equal(await outcomeOf(logIn(usual, "bob", password)), WRONG);
 });
 
-test("a new password ends the remembered one, and a login that it overtakes gives no good token", async (t) => {
+test("a password change invalidates the cached password, and a racing authentication yields no valid token", async (t) => {
   const { client } = await startWithAccounts(t);
   const asRoot = { headers: ["token", await logIn(client, "root")] };
   const change = (hash: string) =>
@@ -105,7 +102,7 @@ test("a new password ends the remembered one, and a login that it overtakes give
   assert.equal(await readWith(client, await logIn(client, "ann", "fast")), "ok");
 });
 
-test("the common name of a certificate, or a chosen alternative name, is a user, unless there is a token", async (t) => {
+test("a certificate's common name or chosen SAN identifies the user unless a token is present", async (t) => {
   const { client, engine } = await startWithAccounts(t);
   const { cert, key, ca } = MEMBER_TLS as Readonly<Record<"cert" | "key" | "ca", string>>;
   const start = async (auth: AuthOptions): Promise<WireClient> => {
@@ -126,8 +123,8 @@ test("the common name of a certificate, or a chosen alternative name, is a user,
   assert.deepEqual(await all(), [DENIED, "ok", DENIED, NO_USER]);
 });
 
-describe("as time passes", { concurrency: true }, () => {
-  test("a simple token lives while it is used, also at a server that never sees it, and ends when it is idle", async (t) => {
+describe("time-dependent behavior", { concurrency: true }, () => {
+  test("a simple token stays valid while in use, even on a server that never sees it, and expires when idle", async (t) => {
     const { client, engine } = await startWithAccounts(t, { tokenTtlMs: 2_000 });
     const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1, auth: { tokenTtlMs: 2_000 } });
     t.after(() => server.close({ timeoutMs: 0 }));
@@ -139,7 +136,7 @@ describe("as time passes", { concurrency: true }, () => {
     assert.deepEqual([await readWith(client, idle), await readWith(other, idle)], [BAD_TOKEN, BAD_TOKEN]);
   });
 
-  test("wrong passwords slow one user at one address, even if the guesser does not wait for the answers", async (t) => {
+  test("wrong passwords throttle one user at one address, even if the attacker does not wait for responses", async (t) => {
     const { client, address } = await startWithAccounts(t);
     await logIn(client, "root");
     const controller = new AbortController();
@@ -149,7 +146,7 @@ describe("as time passes", { concurrency: true }, () => {
     controller.abort();
     const right = outcomeOf(logIn(client, "root"));
     assert.equal(await outcomeOf(logIn(client, "ann")), "ok");
-    // Only Linux has further addresses on the loopback device by itself.
+    // Only Linux has additional loopback addresses by default.
     if (process.platform === "linux") {
       const post = request(`http://${address}/v3/auth/authenticate`, { method: "POST", localAddress: "127.0.0.2", agent: false });
       const [response] = (await once(post.end(JSON.stringify({ name: "root", password: "root" })), "response")) as [
@@ -161,10 +158,10 @@ describe("as time passes", { concurrency: true }, () => {
   });
 });
 
-test("a token of one member holds at once at every front end of the others, and a cut-off member still ignores junk", async (t) => {
+test("a token is immediately valid on every server thread of every member, and a partitioned member still ignores junk", async (t) => {
   const flags = () => ["--heartbeat-interval", "50", "--election-timeout", "500", "--bcrypt-cost", "4", "--front-ends", "2"];
   const servers = await Servers.start(t, "ours", 3, { flags });
-  // The system spreads the connections of a member over its front ends.
+  // The OS distributes a member's connections across its server threads.
   const clients = servers.addresses.flatMap((address) => [0, 1, 2].map(() => new WireClient(t, address)));
   await addAccounts(clients[0]!);
   for (const client of [clients[0]!, clients[4]!]) {

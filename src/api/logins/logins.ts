@@ -1,7 +1,7 @@
 /**
- * Finds out who makes a call, by its token or its certificate, and gives tokens for passwords.
- * Each front end has one. What the caller may do is decided elsewhere, and so is whether a new
- * password has ended a token.
+ * Authentication: identifies callers by token or certificate, and issues tokens in exchange for
+ * passwords. There is one instance per server thread. Authorization happens elsewhere, as does the
+ * check for tokens invalidated by a password change.
  */
 import { tooMany } from "../../client/auth/fair-turns.ts";
 import type { Gate } from "../../client/auth/gate.ts";
@@ -26,16 +26,16 @@ import { SignedTokens } from "./signed-tokens.ts";
 import { isSimpleToken, SimpleTokens } from "./simple-tokens.ts";
 import { badToken, type KnownToken, type LoginWarning, type OwnTokens } from "./tokens.ts";
 
-/** A login says who makes a call. */
+/** The authenticated identity of a call. */
 export interface Login {
   readonly caller: Caller;
-  /** When the streams of the call must end, in milliseconds of the wall clock, or Infinity. */
+  /** Wall-clock time, in milliseconds, at which the call's streams must end, or Infinity. */
   readonly endsAtMs: number;
 }
 
-/** Where a Logins runs. */
+/** The environment in which a Logins runs. */
 export interface LoginPlace {
-  /** The number of front ends that share the machine's cores. Default 1. */
+  /** Number of server threads that share the machine's cores. Default 1. */
   readonly frontEnds?: number | undefined;
   /** Returns the id that signed tokens are bound to. */
   readonly clusterId?: (() => string) | undefined;
@@ -51,16 +51,16 @@ type PeerCertificate = NonNullable<CallContext["peer"]["certificate"]>;
 const NOBODY: Login = { caller: ANONYMOUS, endsAtMs: Infinity };
 const BEARER = "Bearer ";
 const JWT_FORM = /^[\w-]+\.[\w-]+\.[\w-]*$/;
-/** This is enough for about 20,000 tokens that are signed with RSA. Others are verified again. */
+/** Enough for about 20,000 RSA-signed tokens. Evicted tokens are verified again. */
 const KNOWN_BYTES_MAX = 16 << 20;
 const IGNORED_BYTES_MAX = 1 << 20;
-/** While auth is off, a new token waits at most this long to learn whether that is still so. */
+/** While auth is disabled, the maximum time that a new token waits for confirmation that it still is. */
 const OFF_WAIT_MS = 1_000;
-/** If no majority has said so, the question is asked again after this time. */
+/** Retry interval if no quorum confirmed it. */
 const OFF_DOUBT_MS = 10_000;
 /**
- * If this many calls wait to be identified or logged in, only addresses with few such calls get
- * more, up to twice the number.
+ * Admission control for calls awaiting authentication. Beyond this many, only addresses with few
+ * pending calls are admitted, up to twice this number.
  */
 const WAITING_MANY = 5_000;
 const WAITING_FEW = 16;
@@ -74,13 +74,10 @@ export class Logins {
   readonly #passwords: PasswordChecks;
   readonly #own: OwnTokens;
   readonly #issuer: IssuerTokens | undefined;
-  /** The verified tokens, by the whole text of their header. */
+  /** Verified tokens, keyed by the full header value. */
   readonly #known = new BoundedMap<{ readonly token: KnownToken; readonly login: Login }>(KNOWN_BYTES_MAX);
   readonly #verifying = new SharedWork<KnownToken>();
-  /**
-   * The tokens that need no further question while auth is off, each with the time until which
-   * that holds.
-   */
+  /** Tokens that need no further check while auth is disabled, each with the time until which that holds. */
   readonly #ignored = new BoundedMap<number>(IGNORED_BYTES_MAX);
   readonly #ofCertificates = new WeakMap<PeerCertificate, Login>();
   /** The failed and pending logins of each connection. */
@@ -119,17 +116,17 @@ export class Logins {
   }
 
   /**
-   * Returns who makes the call. It returns a promise only for a token that this thread does not
-   * know. That rejects with UNAUTHENTICATED for a bad token, and with OVERLOADED or UNAVAILABLE if
-   * the token cannot be checked now.
+   * Identifies the caller. Returns a promise only for a token that this thread has not cached. The
+   * promise rejects with UNAUTHENTICATED for an invalid token, and with OVERLOADED or UNAVAILABLE
+   * if the token cannot be checked right now.
    */
   identify(call: IdentifiedCall): Login | Promise<Login> {
     const header = call.header("token") ?? call.header("authorization");
     if (!this.#gate.accounts.isEnabled) return header === undefined ? NOBODY : this.#whileOff(header, call);
     if (header === undefined) {
       const login = this.#byCertificate(call.peer.certificate);
-      // Clients of etcd's gateway show a certificate without a name, and log in when they are told
-      // that there is no user. Over gRPC, etcd denies such a caller instead.
+      // Clients of etcd's gateway present a certificate without a name, and authenticate when they
+      // get the "no user" error. Over gRPC, etcd denies such a caller instead.
       return login.caller.user === "" && call.isTranslated === true ? NOBODY : login;
     }
     const known = this.#known.get(header);
@@ -145,7 +142,7 @@ export class Logins {
     return this.#gate.refusal(caller, NEEDS_USER) === undefined;
   }
 
-  /** Resolves with a new token. Rejects with etcd's errors, and with OVERLOADED or UNAVAILABLE. */
+  /** Resolves to a new token. Rejects with etcd's errors, OVERLOADED or UNAVAILABLE. */
   logIn(name: string, password: string, call: CallContext): Promise<string> {
     return this.#counted(call, async (signal) => {
       await this.#gate.catchUp();
@@ -159,8 +156,8 @@ export class Logins {
       const isRight = await this.#passwords.isRight({ user: name, password, hash, address, isRepeated: attempts > 0 }, signal);
       if (isRight) this.#attempts.set(call.peer, this.#attempts.get(call.peer)! - 1);
       if (!isRight || this.#gate.accounts.user(name)?.passwordHash !== hash) throw etcdError("authFailed");
-      // The token has the revision at which the hash was read. So a new password ends it, even one
-      // of which this member has not heard yet.
+      // The token carries the revision at which the hash was read, so a password change invalidates
+      // it even if this member has not applied that change yet.
       return this.#own.issue(createCaller({ user: name, revision }), { source: address, signal });
     });
   }
@@ -196,8 +193,8 @@ export class Logins {
   }
 
   /**
-   * With auth off, any token is fine. But a token may also mean that auth is on, and that this
-   * member has not heard of it yet. So each new token makes it catch up once.
+   * With auth disabled, any token is accepted. However, a token may mean that auth was enabled and
+   * this member is lagging, so each new token triggers one catch-up.
    */
   #whileOff(header: string, call: IdentifiedCall): Login | Promise<Login> {
     if (header.length > TOKEN_LENGTH_MAX || this.#clock.now() < (this.#ignored.get(header) ?? -Infinity)) return NOBODY;
@@ -209,7 +206,7 @@ export class Logins {
     });
   }
 
-  /** Resolves with false if no majority answers soon. */
+  /** Resolves to false if no quorum responds in time. */
   #catchUpSoon(): Promise<boolean> {
     return new Promise((resolve) => {
       const timer = this.#clock.setTimer(OFF_WAIT_MS, () => resolve(false));
@@ -227,7 +224,7 @@ export class Logins {
     if (header.length > TOKEN_LENGTH_MAX) throw malformed(`it has more than ${TOKEN_LENGTH_MAX} characters`);
     const text = header.startsWith(BEARER) ? header.slice(BEARER.length) : header;
     const verify = async (signal: AbortSignal): Promise<KnownToken> => {
-      // Some decoders of base64 skip blanks, and etcd does not.
+      // Some base64 decoders skip whitespace, but etcd does not.
       if (!JWT_FORM.test(text) && !isSimpleToken(text))
         throw malformed("it is not a signed JWT: opaque and encrypted tokens are not supported");
       const asker = { source: sourceOf(call.peer.address), signal };
@@ -241,7 +238,7 @@ export class Logins {
     try {
       token = await this.#counted(call, (signal) => this.#verifying.join(text, signal, verify));
     } catch (error) {
-      // The member may have learned meanwhile that auth is off.
+      // The member may have learned in the meantime that auth is disabled.
       if (this.#gate.accounts.isEnabled) throw error;
       return NOBODY;
     }
@@ -268,8 +265,8 @@ export class Logins {
   }
 
   /**
-   * Runs work for a call whose caller is not known yet, or rejects with OVERLOADED. The signal
-   * comes if the call is cancelled.
+   * Runs work for a call that is not authenticated yet, or rejects with OVERLOADED. The signal is
+   * aborted if the call is canceled.
    */
   async #counted<T>(call: IdentifiedCall, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const address = sourceOf(call.peer.address);

@@ -1,11 +1,11 @@
 /**
- * Decides whether a password is that of a user, with as little bcrypt as possible, and without
- * telling a stranger anything but yes or no.
+ * Verifies passwords with as little bcrypt work as possible, revealing nothing to an
+ * unauthenticated client beyond yes or no.
  *
- * A right password is remembered as a keyed hash, so that the next login needs no bcrypt. A
- * guesser could abuse that: he sends a guess, takes a millisecond of silence for "no", and cancels
- * the call. So each guess is counted before anything is looked up, and only a right one is taken
- * back.
+ * A correct password is cached as an HMAC, so that the next authentication skips bcrypt. An
+ * attacker could use this as a timing oracle: send a guess, take a millisecond of silence for "no",
+ * and cancel the call. Every attempt is therefore charged to the rate limit before any lookup, and
+ * only a correct one is refunded.
  */
 import { createHmac, randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -16,21 +16,18 @@ import { sourceOf } from "../../host/fair-share.ts";
 import { BoundedMap } from "./bounded-map.ts";
 import { SharedWork } from "./shared-work.ts";
 
-/**
- * One address may guess this often at one user's password without waiting, and then once in each
- * pause.
- */
+/** Rate limit per address and user: a burst of this many attempts, then one per interval. */
 const FREE_GUESSES = 5;
 const GUESS_PAUSE_MS = 1_000;
-/** A guess that would have to wait longer is refused. */
+/** An attempt that would have to wait longer is rejected. */
 const GUESS_WAIT_MS_MAX = 5_000;
-/** This is enough for about 30,000 passwords, and for as many pairs of user and address. */
+/** Enough for about 30,000 passwords, and as many user-address pairs. */
 const TABLE_BYTES_MAX = 8 << 20;
 
 export interface Guess {
   readonly user: string;
   readonly password: string;
-  /** It is undefined if there is no such user, or if the user has no password. */
+  /** Undefined if the user does not exist or has no password. */
   readonly hash: string | undefined;
   readonly address: string;
   /** The connection has another failed or pending login. Such attempts queue apart from the address's first attempts. */
@@ -40,20 +37,14 @@ export interface Guess {
 export class PasswordChecks {
   readonly #threads: PasswordThreads;
   readonly #clock: Clock;
-  /** Stands in for a hash that is not there, so that the answer takes the same time. */
+  /** Checked in place of a missing hash, so that the response takes equally long. */
   readonly #decoy: string;
   readonly #key = randomBytes(32);
-  /**
-   * The keyed hash of the right password of each user. It covers the bcrypt hash, so a new
-   * password ends it.
-   */
+  /** HMAC of each user's correct password. It covers the bcrypt hash, so a password change invalidates it. */
   readonly #remembered = new BoundedMap<string>(TABLE_BYTES_MAX);
-  /**
-   * For each pair of user and address, the time by which its guesses are paid for, one in each
-   * pause.
-   */
+  /** For each user-address pair, the time by which its attempts are paid off, at one per interval. */
   readonly #paidAt = new BoundedMap<number>(TABLE_BYTES_MAX);
-  /** Equal guesses of one address count once. Equal guesses of all addresses share one bcrypt. */
+  /** Identical concurrent attempts count once per address, and share one bcrypt run across all addresses. */
   readonly #guesses = new SharedWork<boolean>();
   readonly #hashes = new SharedWork<boolean>();
 
@@ -63,7 +54,7 @@ export class PasswordChecks {
     this.#decoy = `$2a$${String(cost).padStart(2, "0")}$${".".repeat(53)}`;
   }
 
-  /** Rejects with OVERLOADED if the address guesses too fast, or if too many passwords wait. */
+  /** Rejects with OVERLOADED if the address exceeds its rate limit or too many checks are queued. */
   async isRight({ user, password, hash, address, isRepeated = false }: Guess, signal: AbortSignal): Promise<boolean> {
     if (passwordProblem(password) !== undefined) return false;
     const checked = hash ?? this.#decoy;
@@ -74,7 +65,7 @@ export class PasswordChecks {
     return this.#guesses.join(`${address} ${tag}`, signal, async (ofAddress) => {
       const waitMs = this.#count(pair);
       if (waitMs > 0) await sleep(waitMs, undefined, { signal: ofAddress });
-      // A stranger cannot compute a tag, so the time of this comparison tells him nothing.
+      // An attacker cannot compute a tag, so this comparison need not be constant-time.
       if (this.#remembered.get(user) !== tag) {
         const source = `${sourceOf(address)} ${isRepeated}`;
         const check = (ofAll: AbortSignal) => this.#threads.check(password, checked, { source, signal: ofAll });
@@ -86,7 +77,7 @@ export class PasswordChecks {
     });
   }
 
-  /** Counts a guess, and returns how long it must wait. */
+  /** Charges an attempt and returns how long it must wait. */
   #count(pair: string): number {
     const now = this.#clock.now();
     const paidAt = Math.max(now, this.#paidAt.get(pair) ?? now) + GUESS_PAUSE_MS;

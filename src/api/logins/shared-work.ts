@@ -1,4 +1,4 @@
-/** Does equal work once for all who ask for it at the same time. */
+/** Deduplicates identical concurrent work (singleflight). */
 import { EngineError } from "../../errors.ts";
 
 interface Work<T> {
@@ -11,9 +11,9 @@ export class SharedWork<T> {
   readonly #running = new Map<string, Work<T>>();
 
   /**
-   * Resolves with the result of the work that runs under this key, and starts `work` if none does.
-   * Rejects with ABORTED as soon as `signal` comes. The signal of the work comes when all who have
-   * asked for it have gone.
+   * Resolves to the result of the work in flight under this key, starting `work` if there is none.
+   * Rejects with ABORTED as soon as `signal` is aborted. The work's own signal is aborted once all
+   * its callers have left.
    */
   async join(key: string, signal: AbortSignal, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const abandoned = (): EngineError => new EngineError("ABORTED", "the call was cancelled", { reason: signal.reason });

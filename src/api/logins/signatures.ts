@@ -1,6 +1,6 @@
 /**
- * Gives turns to the work with signatures. The package jose does that work in libuv's thread pool,
- * which belongs to the application. So strangers may fill only half of its usual four threads.
+ * A fair queue for signature operations. jose runs them in libuv's thread pool, which belongs to
+ * the application, so unauthenticated clients may occupy only half of its default four threads.
  */
 import type * as Jose from "jose";
 import { FairTurns, type Asker } from "../../client/auth/fair-turns.ts";
@@ -10,7 +10,7 @@ const WAITING_MAX = 4_096;
 
 let loading: Promise<typeof Jose> | undefined;
 
-/** Loads the package when the first token needs it. */
+/** Loads jose lazily, when the first token needs it. */
 export function loadJose(): Promise<typeof Jose> {
   return (loading ??= import("jose"));
 }

@@ -15,7 +15,7 @@ const inAMinute = (): number => Math.floor(Date.now() / 1_000) + 60;
 const sign = (claims: JWTPayload, key: KeyObject | Uint8Array = EC.privateKey, alg = "ES256"): Promise<string> =>
   new SignJWT(claims).setProtectedHeader({ alg }).sign(key);
 
-test("each kind of key signs tokens that every server with the key accepts", async (t) => {
+test("every key type signs tokens that any server with the key accepts", async (t) => {
   const { engine } = await startWithAccounts(t);
   const start = async (signedTokens: SignedTokenOptions): Promise<WireClient> => {
     const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1, auth: { signedTokens } });
@@ -32,7 +32,7 @@ test("each kind of key signs tokens that every server with the key accepts", asy
   }
 });
 
-test("a server with only a public key accepts tokens with all of etcd's claims, and no others", async (t) => {
+test("a server with only a public key accepts only tokens that have all of etcd's claims", async (t) => {
   const publicKey = pem(EC.publicKey);
   const { client } = await startWithAccounts(t, { signedTokens: { algorithm: "ES256", publicKey } });
   assert.match(await outcomeOf(logIn(client, "ann")), /^2 auth: token signing attempted with verify-only key/);
@@ -53,7 +53,7 @@ test("a server with only a public key accepts tokens with all of etcd's claims, 
   for (const [what, token] of Object.entries(bad)) assert.equal(await readWith(client, token), BAD_TOKEN, what);
 });
 
-test("a signed token survives changes of other people, and ends with its user's password", async (t) => {
+test("a signed token survives changes to other users but not a change of its user's password", async (t) => {
   const { client, engine } = await startWithAccounts(t, { signedTokens: KINDS[3] });
   const [ann, root] = [await logIn(client, "ann"), await logIn(client, "root")];
   await engine.auth.addRole({ name: "other" });
@@ -63,7 +63,7 @@ test("a signed token survives changes of other people, and ends with its user's 
   assert.equal(await readWith(client, await logIn(client, "ann", "new")), "ok");
 });
 
-test("a token that is in use expires, and its stream ends with it only where a setting says so", async (t) => {
+test("a token expires even while in use, and closes its stream only if so configured", async (t) => {
   const outcomes = [true, false].map(async (endStreamsWithToken) => {
     const { client } = await startWithAccounts(t, { signedTokens: KINDS[3], tokenTtlMs: 3_000, endStreamsWithToken });
     const token = await logIn(client, "ann");
@@ -85,7 +85,7 @@ test("a token that is in use expires, and its stream ends with it only where a s
   );
 });
 
-test("a replaced key file is used at the first token of the new key, and old tokens hold", async (t) => {
+test("a replaced key file is loaded at the first token of the new key, and old tokens stay valid", async (t) => {
   const privateKey = file("replaced", pem(curve().privateKey));
   const { client, engine } = await startWithAccounts(t, { signedTokens: { algorithm: "ES256", privateKey } });
   const old = await logIn(client, "ann");
@@ -99,7 +99,7 @@ test("a replaced key file is used at the first token of the new key, and old tok
   assert.deepEqual([await readWith(other, await logIn(client, "ann")), await readWith(other, old)], ["ok", BAD_TOKEN]);
 });
 
-test("a key that has left the files ends after the life of one token, and broken files change nothing", () => {
+test("a removed key expires after one token TTL, and corrupt key files are ignored", () => {
   const next = curve();
   const [privateKey, publicKey] = [file("key", pem(EC.privateKey)), file("key.pub", pem(EC.publicKey))];
   const source = resolveKeySource({ algorithm: "ES256", privateKey, publicKey });
@@ -120,7 +120,7 @@ test("a key that has left the files ends after the life of one token, and broken
   assert.deepEqual(ends(new TokenKeys(source, 1_000)).flat(), ["next", Infinity]);
 });
 
-test("keys that do not fit, or are too weak, are refused at the start", () => {
+test("mismatched or weak keys are rejected at startup", () => {
   const refused: readonly (readonly [object, RegExp])[] = [
     [{ algorithm: "none", privateKey: pem(EC.privateKey) }, /must be one of/],
     [{ privateKey: pem(EC.privateKey) }, /must be one of/],
@@ -134,7 +134,7 @@ test("keys that do not fit, or are too weak, are refused at the start", () => {
     assert.throws(() => resolveLoginOptions({ signedTokens } as never), { code: "INVALID_ARGUMENT", message });
 });
 
-test("the program takes etcd's setting for signed tokens, and a token outlives a restart", async (t) => {
+test("the CLI accepts etcd's signed token setting, and tokens survive a restart", async (t) => {
   const flags = () => [
     "--bcrypt-cost",
     "4",

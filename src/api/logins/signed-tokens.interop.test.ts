@@ -6,7 +6,7 @@ import { ETCDS, skipWithout, WireClient } from "../../server/test/wire.ts";
 import { addAccounts, logIn, readWith, startWithAccounts } from "./test/served-accounts.ts";
 import { KINDS } from "./test/signing-keys.ts";
 
-test("signed tokens move both ways between etcd and this server", { skip: skipWithout("3.7") }, async (t) => {
+test("etcd and this server accept each other's signed tokens", { skip: skipWithout("3.7") }, async (t) => {
   const { program } = ETCDS.find(({ version }) => version === "3.7")!;
   await Promise.all(
     KINDS.map(async (kind) => {

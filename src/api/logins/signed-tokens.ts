@@ -17,8 +17,9 @@ import { badToken, digestOf, withToken, type KnownToken, type LoginWarning, type
 
 const LOOK_MS = 5_000;
 /**
- * A token of an unknown key makes this thread look at the files at once, because another thread or
- * member may have seen them first. Strangers can cause that only this often.
+ * A token signed with an unknown key triggers an immediate reload of the key files, because another
+ * thread or member may have seen the new key first. This interval limits how often unauthenticated
+ * clients can cause that.
  */
 const LOOK_PAUSE_MS = 100;
 
@@ -69,7 +70,7 @@ export class SignedTokens implements OwnTokens {
     if (!isAccountName(user) || typeof revision !== "number" || !Number.isSafeInteger(revision) || revision < 1)
       throw badToken("it lacks the claims username and revision");
     if (revision > gate.accounts.revision) await gate.catchUp();
-    // No new password could end a token that is ahead of the cluster.
+    // A token with a future revision could not be invalidated by a password change.
     if (revision > gate.accounts.revision) throw badToken("its revision is one that this cluster has not reached");
     if (cluster !== undefined && cluster !== clusterId()) throw badToken("it was issued by another cluster, or before a restore");
     const { key } = found;

@@ -1,10 +1,10 @@
 /**
- * Etcd's simple tokens: 16 random letters, a dot, and an index of the log. Only a digest of the
- * letters goes through the log, so nobody who reads a disk learns a token. Every thread of every
- * member hears of it there, and keeps it in memory until it has not been used for a while.
+ * etcd's simple tokens: 16 random letters, a dot and a log index. Only a digest of the letters is
+ * written to the log, so tokens cannot be recovered from disk. Every thread of every member learns
+ * of a token from the log, and keeps it in memory until it expires from disuse.
  *
- * A thread sees only its own uses. So it announces a token that is in use again from time to time,
- * and the client can still turn to another member after hours.
+ * A thread sees only its own uses of a token, so it periodically reannounces tokens that are in
+ * use. This lets a client fail over to another member even hours later.
  */
 import { randomInt } from "node:crypto";
 import type { Gate } from "../../client/auth/gate.ts";
@@ -19,23 +19,17 @@ const FORM = /^[a-zA-Z]{16}\.\d{1,20}$/;
 export function isSimpleToken(text: string): boolean {
   return FORM.test(text);
 }
-/**
- * Etcd looks for idle tokens once a second. So its tokens outlive their time by a part of a
- * second.
- */
+/** etcd sweeps idle tokens once per second, so its tokens outlive their TTL by a fraction of a second. */
 const GRACE_MS = 750;
-/** A token in use is announced again after this part of its life. */
+/** Fraction of the TTL after which a token in use is reannounced. */
 const ANNOUNCED_SHARE = 0.25;
-/**
- * Beyond these numbers, the token that was announced longest ago is forgotten. Its client logs in
- * again.
- */
+/** Beyond these limits, the least recently announced token is evicted and its client must reauthenticate. */
 const TOKENS_MAX = 100_000;
 const USER_TOKENS_MAX = 10_000;
 
 interface SimpleToken {
   readonly caller: Caller;
-  /** Both are readings of the monotonic clock. */
+  /** Both are monotonic clock readings. */
   usedAt: number;
   announcedAt: number;
 }
@@ -44,7 +38,7 @@ export class SimpleTokens implements OwnTokens {
   readonly #gate: Gate;
   readonly #clock: Clock;
   readonly #ttlMs: number;
-  /** Both have digests, and the one that was announced longest ago comes first. */
+  /** Both hold digests, least recently announced first. */
   readonly #tokens = new Map<string, SimpleToken>();
   readonly #ofUsers = new Map<string, Set<string>>();
   readonly close: () => void;
@@ -58,7 +52,7 @@ export class SimpleTokens implements OwnTokens {
 
   async issue(user: Caller): Promise<string> {
     const letters = Array.from({ length: LETTER_COUNT }, () => LETTERS[randomInt(LETTERS.length)]).join("");
-    // The letters have 91 random bits, so a fast hash is enough.
+    // The letters have 91 bits of entropy, so a fast hash is sufficient.
     const digest = digestOf(letters);
     const caller = withToken(user, digest);
     const index = await this.#gate.announce(caller, digest);
@@ -69,7 +63,7 @@ export class SimpleTokens implements OwnTokens {
   async verify(text: string): Promise<KnownToken> {
     if (!isSimpleToken(text)) throw badToken("it does not have the form of a token");
     const digest = digestOf(text.slice(0, LETTER_COUNT));
-    // This member may not yet have applied the entry that has announced the token.
+    // This member may not have applied the entry that announced the token yet.
     if (!this.#isAlive(this.#tokens.get(digest))) await this.#gate.catchUp();
     const token = this.#tokens.get(digest);
     if (!this.#isAlive(token)) throw badToken("it is not known, or has not been used for too long");
@@ -93,7 +87,7 @@ export class SimpleTokens implements OwnTokens {
     token.usedAt = now;
     if (now - token.announcedAt >= this.#ttlMs * ANNOUNCED_SHARE) {
       token.announcedAt = now;
-      // If this fails, the token still works here, and a later use tries again.
+      // On failure the token still works here, and a later use retries.
       this.#gate.announce(token.caller, digest).catch(() => {});
     }
     return true;

@@ -1,6 +1,6 @@
 /**
- * The keys of signed tokens, in the forms of etcd's files. The files may be replaced while the
- * server runs. A key that has left them is still accepted for the life of one token.
+ * Keys for signed tokens, in the file formats that etcd uses. The files may be rotated while the
+ * server runs. A key that was removed from them is still accepted for one token TTL.
  */
 import { createPrivateKey, createPublicKey, createSecretKey, type KeyObject } from "node:crypto";
 import { readFileSync, statSync } from "node:fs";
@@ -9,7 +9,7 @@ import { isPem } from "../../client/certificates/certificate.ts";
 import { checkChoice, checkOptions } from "../../client/checks.ts";
 import { invalidArgument, messageOf } from "../../errors.ts";
 
-/** The kind of key that each algorithm needs. For ECDSA it is the name of the curve. */
+/** The key type that each algorithm requires. For ECDSA, the curve name. */
 const KEY_KINDS = {
   RS256: "rsa",
   RS384: "rsa",
@@ -28,28 +28,23 @@ const KEY_KINDS = {
 
 export type TokenAlgorithm = keyof typeof KEY_KINDS;
 
-/** The names of the algorithms, as tokens and etcd's `sign-method` write them. */
+/** Algorithm names, as spelled in tokens and in etcd's `sign-method`. */
 export const TOKEN_ALGORITHMS = Object.keys(KEY_KINDS) as readonly TokenAlgorithm[];
 
-/**
- * How tokens are signed. A key is a path, PEM text, or bytes. Files are read again every 5
- * seconds.
- */
+/** Token signing settings. A key is a path, PEM text or bytes. Files are reloaded every 5 seconds. */
 export interface SignedTokenOptions {
-  /** Tokens with any other algorithm are refused. */
+  /** Tokens with any other algorithm are rejected. */
   readonly algorithm: TokenAlgorithm;
   /**
-   * The key that signs. For HMAC it is the secret, of 32 bytes or more. Without it, nobody can log
-   * in here.
+   * The signing key. For HMAC, a secret of at least 32 bytes. Without it, this server cannot issue
+   * tokens.
    */
   readonly privateKey?: string | Uint8Array | undefined;
-  /**
-   * Up to 8 public keys or certificates whose tokens are accepted. Default: that of `privateKey`.
-   */
+  /** Up to 8 public keys or certificates for verifying tokens. Default: derived from `privateKey`. */
   readonly publicKey?: string | Uint8Array | undefined;
 }
 
-/** One key as it was read at the start, and its file if that can be read again. */
+/** A key as loaded at startup, with its path if the file can be reloaded. */
 interface KeyPart {
   readonly bytes: Uint8Array;
   readonly file: string | undefined;
@@ -61,7 +56,7 @@ export interface KeySource {
   readonly publicKey: KeyPart | undefined;
 }
 
-/** A key whose tokens are accepted until `endsAtMs` of the wall clock. */
+/** A verification key that is accepted until the wall-clock time `endsAtMs`. */
 export interface AcceptedKey {
   readonly key: KeyObject;
   endsAtMs: number;
@@ -70,14 +65,17 @@ export interface AcceptedKey {
 const OPTION = "auth.signedTokens";
 const KNOWN = new Set(["algorithm", "privateKey", "publicKey"]);
 const FILE_BYTES_MAX = 65_536;
-/** A bad token is tried with each key. The keys that have left the files have the same bound. */
+/**
+ * Limits the cost of an invalid token, which is tried against every key. Retired keys have the same
+ * limit.
+ */
 const KEYS_MAX = 8;
-/** RFC 7518 asks for these sizes. Whoever has one token could try out all short secrets. */
+/** Minimum sizes from RFC 7518. A short secret could be brute-forced from a single token. */
 const SECRET_BYTES_MIN = 32;
 const RSA_BITS_MIN = 2_048;
 const PEM_BLOCK = /-----BEGIN [A-Z ]+-----[^-]+-----END [A-Z ]+-----/g;
 
-/** Reads and checks the keys. Throws INVALID_ARGUMENT. */
+/** Loads and validates the keys. Throws INVALID_ARGUMENT. */
 export function resolveKeySource(options: SignedTokenOptions): KeySource {
   checkOptions(options, KNOWN, OPTION);
   const { algorithm } = options;
@@ -96,10 +94,10 @@ function readPart(given: string | Uint8Array | undefined, argument: string): Key
   try {
     const found = statSync(given);
     if (found.size > FILE_BYTES_MAX) throw new RangeError("it is larger than 64 KiB");
-    // Only a regular file is read again later. A second read of a pipe would block.
+    // Only regular files are reloaded, since a second read of a pipe would block.
     return { bytes: Uint8Array.from(readFileSync(given)), file: found.isFile() ? path.resolve(given) : undefined };
   } catch (cause) {
-    // The error does not repeat the text, which may be a secret that was given in place of a path.
+    // Do not echo the value, which may be a secret that was passed in place of a path.
     throw invalidArgument(argument, `its file cannot be read: ${(cause as NodeJS.ErrnoException).code ?? messageOf(cause)}`);
   }
 }
@@ -142,11 +140,11 @@ function parseKey(algorithm: TokenAlgorithm, name: string, parse: () => KeyObjec
   return key;
 }
 
-/** The keys of one thread. It has no timer. Its caller tells it the time of the wall clock. */
+/** One thread's key set. It has no timer; the caller supplies the wall-clock time. */
 export class TokenKeys {
   /** The key that signs new tokens. */
   signing: KeyObject | undefined;
-  /** The keys of the files come first. Some of the others may have ended. */
+  /** Current keys first, then retired keys, some of which may have expired. */
   accepted: readonly AcceptedKey[] = [];
   readonly #ttlMs: number;
   #source: KeySource;
@@ -155,7 +153,7 @@ export class TokenKeys {
     this.#ttlMs = ttlMs;
     this.#source = source;
     try {
-      // A thread that is started again must not bring back a key that has left the files long ago.
+      // A restarted thread must not resurrect a key that was retired long ago.
       this.#take(reread(source), 0);
     } catch {
       this.#take(source, 0);
@@ -163,8 +161,8 @@ export class TokenKeys {
   }
 
   /**
-   * Reads the files again, and tells whether they have changed. Throws INVALID_ARGUMENT if they
-   * are not valid or do not fit together, and keeps the old keys.
+   * Reloads the files and returns whether they changed. If they are invalid or do not match each
+   * other, throws INVALID_ARGUMENT and keeps the old keys.
    */
   look(wallMs: number): boolean {
     const found = reread(this.#source);

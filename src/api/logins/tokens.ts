@@ -1,29 +1,29 @@
-/** Defines what all kinds of tokens have in common. */
+/** Types shared by all kinds of tokens. */
 import { createHash } from "node:crypto";
 import type { Asker } from "../../client/auth/fair-turns.ts";
 import { createCaller, type Caller, type CallerFacts } from "../../core/kv/accounts/caller.ts";
 import { TOKEN_ID_LENGTH } from "../../core/kv/limits.ts";
 import { EngineError } from "../../errors.ts";
 
-/** A token that has been verified. Whether its user is still there is judged with each call. */
+/** A verified token. Whether its user still exists is checked on every call. */
 export interface KnownToken {
   readonly caller: Caller;
-  /** When the token expires, in milliseconds of the wall clock. */
+  /** Wall-clock expiry time, in milliseconds. */
   readonly endsAtMs: number;
-  /** Notes a use of the token. Returns false if the token must be verified again first. */
+  /** Records a use of the token. Returns false if it must be reverified first. */
   use(): boolean;
 }
 
-/** The tokens that this cluster gives out. */
+/** Tokens issued by this cluster. */
 export interface OwnTokens {
-  /** Returns a new token for a caller whose password was checked. */
+  /** Issues a token for a caller whose password has been verified. */
   issue(caller: Caller, asker: Asker): Promise<string>;
-  /** Rejects with UNAUTHENTICATED if the token is bad. */
+  /** Rejects with UNAUTHENTICATED if the token is invalid. */
   verify(token: string, asker: Asker): Promise<KnownToken>;
   close(): void;
 }
 
-/** Writes a warning to the log of the engine. It must name no token, password or key. */
+/** Logs a warning to the engine's log. It must not contain tokens, passwords or keys. */
 export type LoginWarning = (message: string, reason: string) => void;
 
 export function badToken(reason: string): EngineError<"UNAUTHENTICATED"> {

@@ -1,7 +1,7 @@
 /**
- * Turns the request of a stranger into a call for the node. The node trusts its callers, so every
- * field is checked here, and every command is read. All functions
- * throw INVALID_ARGUMENT, or the error of a refused command.
+ * Validates an untrusted request and converts it to a node call. The node trusts its callers, so
+ * every field is checked and every command parsed here. All functions throw INVALID_ARGUMENT, or
+ * the error for a rejected command.
  */
 import { refusalError } from "../../client/calls/refusal-errors.ts";
 import type { Freshness } from "../../client/calls/call-sender.ts";
@@ -28,10 +28,10 @@ import { CLIENT_SESSION, STREAM_WAIT_MS_MAX, WIRE_CONSISTENCIES, WIRE_FILTERS, t
 import { readAccountChange } from "../../core/kv/accounts/account-change.ts";
 
 export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
-/** A call that gets exactly one answer. */
+/** A call that gets exactly one response. */
 export type AnsweredCall = Extract<ToNode, { readonly call: CallId; readonly timeoutMs: number }>;
 
-/** The commands that clients may send. The others belong to leaders. */
+/** Commands that clients may send. The rest are reserved for leaders. */
 const CLIENT_OPS: ReadonlySet<number> = new Set([
   command.OP_PUT,
   command.OP_DELETE_KEY,
@@ -47,13 +47,16 @@ const CLIENT_OPS: ReadonlySet<number> = new Set([
   command.OP_SESSION_CLOSE,
   command.OP_ACCOUNTS,
 ]);
-/** A client needs a session before it can change accounts. */
+/** A client needs a session before it can change users and roles. */
 const ACCOUNT_OPS: ReadonlySet<number> = new Set([command.OP_ACCOUNTS, command.OP_SESSION_OPEN, command.OP_SESSION_CLOSE]);
-/** For each thousand watches, progress is at least this far apart. So telling it cannot fill a thread. */
+/**
+ * Minimum progress interval per thousand watches, so that progress notifications cannot saturate a
+ * thread.
+ */
 const PROGRESS_MS_MIN = 100;
 const PAGE_BYTES_MAX: number = 1 << 20;
 
-/** Returns the call. It has the client's ids, and bytes of its own. */
+/** Returns the validated call, which still uses the client's IDs but owns its bytes. */
 export function checkedCall(request: RemoteRequest, limits: MemberLimits): AnsweredCall {
   const { write, read, read_txn: txn, range, lease, hash, backup, move_leader: to, change } = request;
   const asked = { call: request.id, timeoutMs: Math.min(request.timeout_ms, STREAM_WAIT_MS_MAX) };
@@ -84,7 +87,7 @@ export function checkedCall(request: RemoteRequest, limits: MemberLimits): Answe
   throw new EngineError("UNSUPPORTED", "this member does not know the call", { feature: "call", server: "member" });
 }
 
-/** `others` is the number of watches that this thread has already. */
+/** `others` is the number of watches that this thread already has. */
 export function checkedWatch(watch: ProtoMessage<"d_engine.remote.Watch">, others: number): WatchOrder {
   const { start, end } = withShortBounds(watch);
   demand(watch.only >= 0 && watch.only < WIRE_FILTERS.length, "the filter of the watch is unknown");
@@ -96,7 +99,7 @@ export function checkedWatch(watch: ProtoMessage<"d_engine.remote.Watch">, other
     prevKv: watch.prev_kv,
     only: WIRE_FILTERS[watch.only],
     onGap: watch.reset_on_gap ? "reset" : "throw",
-    // The bound rises in steps, because only watches with the same interval can share a feed.
+    // The minimum rises in steps, because only watches with the same interval can share a feed.
     progressMs: watch.progress_ms && Math.max(watch.progress_ms, Math.floor(others / 1_000) * PROGRESS_MS_MIN),
   };
 }
@@ -106,7 +109,7 @@ function checkedWrite(
   limits: MemberLimits,
 ): Pick<Call<"write">, "record" | "commands" | "inSessions" | "isUrgent" | "isOfAccounts" | "isWide" | "isRelayed"> {
   const reader = new command.CommandReader();
-  // The members judge whether their cluster has reached the level of a command.
+  // Whether the cluster has reached a command's feature level is for the members to check.
   reader.open(bytes, FEATURE_LEVEL);
   let commands = 0;
   let isUrgent = true;

@@ -1,25 +1,28 @@
 /**
- * Both ends of the protocol of connect() share this file (proto/d_engine_remote.proto). It has the
- * bounds,
- * and the answers. They are the messages that a node sends to the callers in its own process.
+ * Limits and response encoding shared by both ends of the connect() protocol
+ * (proto/d_engine_remote.proto). The responses are the same messages that a node sends to
+ * in-process callers.
  */
 import type { CallId, FromNode, NodeStatus, Watched } from "../../node/context/boundary.ts";
 import type { MessageInit, ProtoMessage } from "../schema/messages.ts";
 
-/** A client has at most this many requests under way on one stream. Watches do not count. */
+/** Maximum number of in-flight requests per stream, not counting watches. */
 export const STREAM_CALLS_MAX = 1_024;
-/** A member waits at most this long for one request. A client that has more time asks again. */
+/** Maximum time that a member waits on one request. A client with a longer timeout retries. */
 export const STREAM_WAIT_MS_MAX = 60_000;
-/** With this window, the log has room for the sessions of about 3,000 clients. */
+/** This window lets the log hold the sessions of about 3,000 clients. */
 export const CLIENT_SESSION = { window: 1_024, lifeMs: 120_000 } as const;
-/** The id of no call. UNAUTHENTICATED for it says that the token of the stream is bad from now on. */
+/**
+ * A call ID that refers to the stream itself. UNAUTHENTICATED for it means that the stream's token
+ * is no longer valid.
+ */
 export const WHOLE_STREAM = 0;
-/** Each message of a watch costs this much credit, besides its packed bytes. */
+/** Credit that each watch message costs on top of its packed bytes. */
 export const WATCHED_CREDIT_BYTES = 64;
 
-/** The bounds that a member sets for its clients. The engine's settings explain most of them. */
+/** Limits that a member imposes on its clients. Most are documented with the engine's settings. */
 export interface MemberLimits {
-  /** The size of the largest request on the wire. */
+  /** Maximum request size on the wire. */
   readonly messageBytesMax: number;
   readonly requestBytesMax: number;
   readonly txnOpsMax: number;
@@ -27,7 +30,7 @@ export interface MemberLimits {
   readonly keptTtlMsMin: number;
 }
 
-/** Everything that a member sends. */
+/** Any message from a member. */
 export type RemoteAnswer =
   | FromNode
   | {
@@ -39,7 +42,7 @@ export type RemoteAnswer =
     }
   | { readonly kind: "pong" };
 
-/** The fields that travel as bytes, by the kind of the answer. */
+/** Fields sent as raw bytes, by response kind. */
 const PACKED: ReadonlyMap<string, readonly string[]> = new Map([
   ["written", ["results"]],
   ["read", ["answers", "leftOut"]],
@@ -49,7 +52,7 @@ const PACKED: ReadonlyMap<string, readonly string[]> = new Map([
 ]);
 const NOTHING = new Uint8Array(0);
 
-/** `revision` is the newest one that the member has applied. */
+/** `revision` is the member's latest applied revision. */
 export function packAnswer(answer: RemoteAnswer, revision: number): MessageInit<"d_engine.remote.Answer"> {
   const fields: Record<string, unknown> = { ...answer };
   const packed: Uint8Array[] = [];
@@ -65,7 +68,7 @@ export function packAnswer(answer: RemoteAnswer, revision: number): MessageInit<
   return { revision, fields: JSON.stringify(fields), packed };
 }
 
-/** Throws if the fields are no JSON object. The answer has views of the message. */
+/** Throws if `fields` is not a JSON object. The result aliases the message's bytes. */
 export function unpackAnswer({ fields, packed }: ProtoMessage<"d_engine.remote.Answer">): RemoteAnswer {
   const answer = JSON.parse(fields) as RemoteAnswer;
   PACKED.get(answer.kind)?.forEach((name, at) => Reflect.set(answer, name, packed[at] ?? NOTHING));
@@ -76,11 +79,11 @@ export function unpackAnswer({ fields, packed }: ProtoMessage<"d_engine.remote.A
   return answer;
 }
 
-/** The place in each list is the number on the wire. */
+/** The index in each list is the wire value. */
 export const WIRE_CONSISTENCIES = ["linearizable", "lease", "eventual"] as const;
 export const WIRE_FILTERS: readonly ("puts" | "deletes" | undefined)[] = [undefined, "puts", "deletes"];
 
-/** Returns a message for a watch. The fields that are left out are empty. */
+/** Builds a watch message. Omitted fields are empty. */
 export function watchedOf(call: CallId, fields: Partial<Watched> & Pick<Watched, "what">): Watched {
   return {
     kind: "watched",

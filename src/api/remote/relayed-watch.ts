@@ -1,6 +1,6 @@
 /**
- * One watch of a remote client. It shares a feed with all watches of this thread that want the
- * same, and passes the feed's entries on while the client has credit.
+ * A remote client's watch. It shares a feed with all identical watches on this thread, and relays
+ * the feed's entries while the client has credit.
  */
 import { FeedMember, type WatchReader } from "../../client/watches/feed-member.ts";
 import type { WatchFeed } from "../../client/watches/feed.ts";
@@ -10,12 +10,12 @@ import type { CallId, FromNode, Watched } from "../../node/context/boundary.ts";
 import { WATCHED_CREDIT_BYTES, watchedOf } from "./protocol.ts";
 import type { WatchRights } from "../../client/watches/judged-watch.ts";
 
-/** The stream of the watch. */
+/** The stream that carries the watch. */
 export interface WatchOutlet {
-  /** Tells whether the stream has room. If not, it wakes the watch when it has. */
+  /** Returns whether the stream is writable. If not, the watch is woken once it is. */
   hasRoomFor(watch: RelayedWatch): boolean;
   send(answer: FromNode): void;
-  /** The watch has ended. Without an error, the client was told already. */
+  /** The watch has ended. If there is no error, the client has already been notified. */
   onWatchEnd(id: CallId, error: EngineError | undefined): void;
 }
 

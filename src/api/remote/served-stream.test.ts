@@ -1,4 +1,4 @@
-/** Clients that do not keep to the protocol of connect(). */
+/** Tests clients that violate the connect() protocol. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
@@ -46,7 +46,7 @@ async function begin(context: TestContext) {
   return { engine, stream, next, errors };
 }
 
-test("a member refuses what only members may send, and what is not whole", async (context) => {
+test("a member rejects member-only commands and truncated requests", async (context) => {
   const { engine, stream, next } = await begin(context);
   const put = (batch: CommandBatch): void => batch.put(KEY, KEY);
   for (const request of [
@@ -74,7 +74,7 @@ test("a member refuses what only members may send, and what is not whole", async
   assert.equal((await engine.put("k", "w")).revision, 3);
 });
 
-test("a stream has a bound on its calls, and leaves nothing behind when it ends", async (context) => {
+test("a stream limits its in-flight calls and leaks nothing when it closes", async (context) => {
   const { engine, stream, next } = await begin(context);
   const { watches } = internalsOf(engine)!;
   for (let id = 1; id <= 4; id++) stream.send({ id, backup: 0, timeout_ms: 60_000 });
@@ -89,7 +89,7 @@ test("a stream has a bound on its calls, and leaves nothing behind when it ends"
   for await (const _ of engine.maintenance.backup());
 });
 
-test("the answers of a member have the documented fields, and no secret of the members", async (context) => {
+test("a member's responses have the documented fields and expose no member secret", async (context) => {
   const { stream, next } = await begin(context);
   stream.send({ hello: 0, timeout_ms: 5_000 });
   const hello = await next();
@@ -113,7 +113,7 @@ test("the answers of a member have the documented fields, and no secret of the m
   }
 });
 
-test("no valid request with some bytes changed makes the member fail", async (context) => {
+test("corrupted requests never crash the member", async (context) => {
   const { engine, stream, next, errors } = await begin(context);
   const random = new SimRandom(1);
   const valid = [
@@ -151,7 +151,7 @@ test("no valid request with some bytes changed makes the member fail", async (co
     const id = random.below(200);
     if (random.chance(0.7)) stream.send({ id, cancel: true });
     try {
-      // Bytes that are no message end the stream, and so does a greeting that times out.
+      // Undecodable bytes would close the stream, as would a handshake that times out.
       stream.send({ ...decodeProto("d_engine.remote.Request", changed), hello: undefined, id });
     } catch {
       continue;

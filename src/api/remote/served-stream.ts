@@ -1,7 +1,7 @@
 /**
- * Serves one stream of the protocol of connect(). It passes the client's requests to the node as
- * calls of this thread, and the answers back. When the stream ends, all that the client has left
- * behind is cancelled. It knows no sockets, so a simulated member uses it too.
+ * Serves one stream of the connect() protocol, relaying the client's requests to the node as calls
+ * from this thread, and the responses back. When the stream ends, everything that the client left
+ * open is canceled. It is independent of sockets, so simulated members use it too.
  */
 import type { EngineInternals } from "../../client/opening/engine-internals.ts";
 import { NEEDS_USER } from "../../core/kv/accounts/judge.ts";
@@ -26,36 +26,36 @@ import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { UserCalls } from "../../client/auth/user-calls.ts";
 import { reserveOf, RESERVE } from "../../client/calls/reserves.ts";
 
-/** The calls of one stream: those under way, and as many scans and backups between two pages. */
+/** Maximum calls per stream: those in flight, plus as many scans and backups that are between pages. */
 const RELAYED_MAX = 2 * STREAM_CALLS_MAX;
-/** The memory of a call besides its bytes. */
+/** Per-call memory overhead, excluding the payload. */
 const CALL_BYTES = 1_024;
-/** A longer answer to a read does not queue behind others. It is read again when its turn comes. */
+/** A larger read response is not queued on a congested stream. It is dropped and read again later. */
 const QUEUED_ANSWER_BYTES_MAX: number = 16 << 10;
 /** A stream is not read while more than this many bytes of its writes wait. Pings and renewals pass until then. */
 const WAITING_BYTES_HIGH: number = 256 << 10;
-/** In these states a member serves nobody. Its clients turn to another one. */
+/** States in which a member no longer serves, so that its clients fail over. */
 const ENDED_STATES: ReadonlySet<string> = new Set(["failed", "removed", "corrupt", "closed"]);
 
 export interface ServedStreamOptions {
   readonly engine: EngineInternals;
-  /** All requests of the stream are judged as this caller's. */
+  /** The identity under which all requests on the stream are authorized. */
   readonly caller: Caller;
-  /** The memory for the calls of all streams. */
+  /** Memory budget shared by the calls of all streams. */
   readonly room: AnswerRoom;
   readonly writes: WriteWindow;
   readonly messageBytesMax: number;
-  /** Returns false if many bytes are waiting. Then onWritable() must be called when they have left. */
+  /** Returns false to signal backpressure. onWritable() must then be called once the buffer has drained. */
   send(answer: MessageInit<"d_engine.remote.Answer">): boolean;
-  /** Ends the stream. An error that is no EngineError is a fault of this server. */
+  /** Ends the stream. Any error other than an EngineError is an internal server error. */
   end(error: unknown): void;
 }
 
-/** A call of the client at the node. */
+/** A client call relayed to the node. */
 interface Relayed {
   readonly call: AnsweredCall;
   readonly bytes: number;
-  /** The id under which the node knows it. */
+  /** The call's ID on the node. */
   id: CallId;
   isPutOff: boolean;
   /** What a write has reserved in the window. */
@@ -74,10 +74,10 @@ export class ServedStream implements WatchOutlet {
   readonly #sender: UserCalls;
   readonly #releaseHold: () => void;
   readonly #limits: MemberLimits;
-  /** Both maps have the client's ids as keys. */
+  /** Both maps are keyed by the client's IDs. */
   readonly #calls = new Map<CallId, Relayed>();
   readonly #watches = new Map<CallId, RelayedWatch>();
-  /** These wait for room in the stream. Only the first of the reads can be at the node. */
+  /** Waiting for the stream to become writable. Only the first deferred read may be in flight on the node. */
   readonly #blocked = new Set<RelayedWatch>();
   readonly #putOff = new Set<Relayed>();
   /** The writes that have not been passed to the node yet, in order. */
@@ -91,14 +91,15 @@ export class ServedStream implements WatchOutlet {
   readonly #closed = new AbortController();
   #isFull = false;
   #isGreeting = false;
-  /** The status that the client knows. It is undefined before the greeting. */
+  /** The status last sent to the client. Undefined before the handshake. */
   #told: NodeStatus | undefined;
 
   constructor(options: ServedStreamOptions) {
     this.#options = options;
     this.#engine = options.engine;
     this.#sender = new UserCalls(options.engine.context, options.engine.gate, options.caller);
-    // An idle client learns of a bad token at once, and logs in again before its next call.
+    // Notify an idle client of an invalid token immediately, so that it reauthenticates before its
+    // next call.
     this.#releaseHold = this.#sender.hold(NEEDS_USER, (error) => {
       if (error.code === "UNAUTHENTICATED") this.#fail(WHOLE_STREAM, error);
     });
@@ -106,7 +107,7 @@ export class ServedStream implements WatchOutlet {
     this.#limits = { messageBytesMax: options.messageBytesMax, requestBytesMax, txnOpsMax, answerBytesMax, keptTtlMsMin };
   }
 
-  /** Never throws. A request that makes no sense is answered with an error. */
+  /** Never throws. An invalid request gets an error response. */
   receive(request: RemoteRequest): void {
     if (this.#closed.signal.aborted) return;
     try {
@@ -145,8 +146,8 @@ export class ServedStream implements WatchOutlet {
   }
 
   /**
-   * A member that is behind the client first catches up with its leader. If the revision of the
-   * greeting is still lower than `seenRevision`, the cluster has lost data.
+   * A member that is behind the client first catches up with the leader. If the revision in the
+   * handshake is still below `seenRevision`, the cluster has lost data.
    */
   async #greet(seenRevision: number, timeoutMs: number): Promise<void> {
     const { context, reads, status } = this.#engine;
@@ -185,9 +186,10 @@ export class ServedStream implements WatchOutlet {
 
   #relay(request: RemoteRequest): void {
     const call = checkedCall(request, this.#limits);
-    // The node has its own bound on the bytes of writes.
+    // The node enforces its own limit on write bytes.
     const askedBytes = (request.read?.keys ?? request.range?.txn ?? request.read_txn)?.length ?? 0;
-    // Calls with reserved capacity take none of the room, which the reads of others may have filled.
+    // Calls with reserved capacity bypass the budget, which other clients' reads may have
+    // exhausted.
     const bytes = reserveOf(call) === RESERVE.none ? CALL_BYTES + askedBytes : 0;
     if (this.#calls.size >= RELAYED_MAX || !this.#options.room.keep(bytes)) {
       const details = { limit: "remoteCalls", max: RELAYED_MAX, retryAfterMs: 50 };
@@ -258,9 +260,9 @@ export class ServedStream implements WatchOutlet {
     }
   }
 
-  /** Puts the node's ids in the place of the client's. So a client can name only what is its own. */
+  /** Translates the client's IDs to the node's, so that a client can refer only to its own calls. */
   #forNode(call: AnsweredCall): AnsweredCall {
-    // The keys move to the node's thread, and may be needed again.
+    // Copy the keys, which are transferred to the node thread but may be needed again.
     if (call.kind === "read") return { ...call, reads: call.reads.slice() };
     if (call.kind === "range") return { ...call, pinned: this.#calls.get(call.pinned)?.id ?? 0 };
     if (call.kind !== "backup" || call.backup === 0) return call;
@@ -339,7 +341,7 @@ export class ServedStream implements WatchOutlet {
     if (this.#waitingWrites.size > 0) queueMicrotask(this.#passWrites);
   }
 
-  /** A change of the status is sent first, because the answer may depend on it. */
+  /** Sends any status change first, because the response may depend on it. */
   send(answer: RemoteAnswer): void {
     if (this.#closed.signal.aborted) return;
     this.#tellStatus();
@@ -391,7 +393,7 @@ function publicStatus(status: NodeStatus): NodeStatus {
   return { ...status, members: publicMembers(status.members) };
 }
 
-/** Leaves out the incarnations. Members know each other by them. */
+/** Strips the incarnations, which members use to identify each other. */
 function publicMembers(state: MembersState): MembersState {
   return { ...state, members: state.members.map((member) => ({ ...member, incarnation: "" })) };
 }

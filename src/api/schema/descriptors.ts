@@ -1,7 +1,7 @@
 /**
- * The messages of protobuf itself that describe a file. Reflection sends them as bytes. They are
- * written by hand, because protobuf's own descriptor.proto has another syntax than these files, and
- * much that is not needed here.
+ * Protobuf's own descriptor messages, which reflection sends as bytes. They are hand-written
+ * because the upstream descriptor.proto uses a different syntax from our files and contains much
+ * that is not needed here.
  */
 export const DESCRIPTOR_MESSAGES = {
   "google.protobuf.FileDescriptorProto": {

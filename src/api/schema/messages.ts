@@ -1,11 +1,11 @@
 /**
- * All messages and enumerations, and their types. The TypeScript type of a message is computed from
- * its rows in the table. So codecs, JSON, reflection and handlers always agree about its fields.
+ * All messages and enums, with their TypeScript types. Each type is derived from the message's
+ * table rows, so the codecs, JSON mapping, reflection and handlers always agree on its fields.
  *
  * A field is [number, type, oneof?]. The type is a scalar ("bytes", "string", "bool", "int32",
- * "uint32", "int64", "uint64"), "enum NAME" or "message NAME". "repeated " or "optional " may stand
- * before it. "int64 id" and "uint64 id" are 64 bits that are not used as numbers. They are strings
- * of 16 lower-case hex digits, and NO_ID if the field is absent. The .proto files mark them with
+ * "uint32", "int64", "uint64"), "enum NAME" or "message NAME", optionally prefixed with "repeated "
+ * or "optional ". "int64 id" and "uint64 id" are opaque 64-bit values, represented as 16 lowercase
+ * hex digits, or NO_ID if the field is absent. The .proto files mark them with
  * `jstype = JS_STRING`. All other 64-bit integers are numbers.
  */
 import { DESCRIPTOR_MESSAGES } from "./descriptors.ts";
@@ -13,7 +13,7 @@ import { PROTO_ENUMS, PROTO_MESSAGES } from "./tables.ts";
 
 type MessageTable = typeof PROTO_MESSAGES & typeof DESCRIPTOR_MESSAGES;
 
-/** The full name of a message. */
+/** A fully qualified message name. */
 export type MessageName = keyof MessageTable;
 
 type FieldRow = readonly [number: number, type: FieldTypeText, oneof?: string];
@@ -61,35 +61,35 @@ export type ProtoMessage<Name extends MessageName> = {
   readonly [Field in keyof MessageTable[Name]]: FieldOf<MessageTable[Name][Field]>;
 };
 
-/** A message to be encoded. Fields may be left out. */
+/** A message to encode. Any field may be omitted. */
 export type MessageInit<Name extends MessageName> = {
   readonly [Field in keyof MessageTable[Name]]?: FieldInitOf<MessageTable[Name][Field]> | undefined;
 };
 
-/** All messages by their full names. */
+/** All messages, by fully qualified name. */
 export const MESSAGES: Readonly<Record<string, Readonly<Record<string, FieldRow>>>> = {
   ...PROTO_MESSAGES,
   ...DESCRIPTOR_MESSAGES,
 };
 
-/** All enumerations by their full names. */
+/** All enums, by fully qualified name. */
 export const ENUMS: Readonly<Record<string, Readonly<Record<string, number>>>> = PROTO_ENUMS;
 
 /** The id that means "none". */
 export const NO_ID = "0000000000000000";
 
-/** The parts of a field's type. */
+/** A parsed field type. */
 export interface FieldType {
   readonly label: "" | "repeated" | "optional";
   readonly kind: ScalarKind;
-  /** The name of the message or the enumeration. */
+  /** The message or enum name. */
   readonly name: string;
   readonly isId: boolean;
 }
 
 export type ScalarKind = "bytes" | "string" | "bool" | "int32" | "uint32" | "int64" | "uint64" | "enum" | "message";
 
-/** Reads the type of a field's row. */
+/** Parses the type in a field's row. */
 export function fieldTypeOf(row: FieldRow): FieldType {
   const words = row[1].split(" ");
   const label = words[0] === "repeated" || words[0] === "optional" ? (words.shift() as "repeated" | "optional") : "";
@@ -98,7 +98,7 @@ export function fieldTypeOf(row: FieldRow): FieldType {
   return { label, kind, name: isId ? "" : (words[1] ?? ""), isId };
 }
 
-/** Returns the fields of a message, in the order of the table. */
+/** Returns a message's fields, in table order. */
 export function fieldsOf(message: string): readonly (readonly [name: string, row: FieldRow])[] {
   return Object.entries(MESSAGES[message]!);
 }

@@ -1,14 +1,14 @@
-/** The methods of the services, and the paths of etcd's JSON gateway for them. */
+/** The service methods and their paths in etcd's JSON gateway. */
 import type { MethodKind } from "../../rpc/index.ts";
 import { SERVICES } from "./tables.ts";
 
-/** The full name of a service. */
+/** A fully qualified service name. */
 export type ServiceName = keyof typeof SERVICES;
 
 /** A method in the table, without its exact types. */
 export type MethodRow = readonly [kind: MethodKind, request: string, response: string];
 
-/** Returns all methods as one list. */
+/** Returns all methods as a flat list. */
 export function methodRows(): readonly (readonly [service: string, name: string, row: MethodRow])[] {
   return Object.entries(SERVICES).flatMap(([service, methods]) =>
     Object.entries(methods as Readonly<Record<string, MethodRow>>).map(([name, row]) => [service, name, row] as const),
@@ -19,8 +19,8 @@ export function methodRows(): readonly (readonly [service: string, name: string,
 type MethodPath = { [Service in ServiceName]: `${Service}/${keyof (typeof SERVICES)[Service] & string}` }[ServiceName];
 
 /**
- * The paths of the JSON gateway. The .proto files could name them only with `google.api.http`. Then
- * they would import files that most users do not have.
+ * JSON gateway paths. Declaring them in the .proto files would require `google.api.http`, and with
+ * it imports that most users do not have.
  */
 const GATEWAY_PATHS: Readonly<Partial<Record<MethodPath, readonly string[]>>> = {
   "etcdserverpb.KV/Range": ["/v3/kv/range"],
@@ -73,10 +73,7 @@ const GATEWAY_PATHS: Readonly<Partial<Record<MethodPath, readonly string[]>>> = 
   "v3lockpb.Lock/Unlock": ["/v3/lock/unlock"],
 };
 
-/**
- * Returns the paths of etcd's JSON gateway for a method. The list is empty if only gRPC has the
- * method.
- */
+/** Returns a method's JSON gateway paths, or an empty list for a gRPC-only method. */
 export function gatewayPathsOf(service: string, method: string): readonly string[] {
   return GATEWAY_PATHS[`${service}/${method}` as MethodPath] ?? [];
 }

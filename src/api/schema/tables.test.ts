@@ -4,7 +4,7 @@ import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 
-void test("The tables are the same as the .proto files", () => {
+void test("the tables match the .proto files", () => {
   const script = fileURLToPath(new URL("../../../scripts/schema.mjs", import.meta.url));
   const { status, stderr } = spawnSync(process.execPath, [script, "--check"], { encoding: "utf8" });
   assert.equal(status, 0, stderr);

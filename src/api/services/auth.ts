@@ -1,6 +1,6 @@
 /**
- * The Auth service. Changes go through the log. Questions are answered from this thread's copy of the
- * accounts, which the guard has brought up to date (auth/rules.ts).
+ * The Auth service. Changes go through the log. Queries are served from this thread's auth cache,
+ * which the guard has already brought up to date (auth/rules.ts).
  */
 import { changeAccounts, enablingChange } from "../../client/auth/auth-calls.ts";
 import { passwordProblem } from "../../client/auth/passwords.ts";
@@ -17,16 +17,15 @@ import type { Logins } from "../logins/logins.ts";
 import type { MessageInit, ProtoMessage } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 
-/** The place in this list is the number on the wire. */
+/** The index in this list is the wire value. */
 const ACCESSES: readonly Access[] = ["read", "write", "readwrite"];
-/** This is what RoleGet says of the role root. */
+/** The permission that RoleGet reports for the root role. */
 const EVERYTHING: Grant = ["readwrite", "", "\0"];
 
 interface Changed {
   readonly header: MessageInit<"etcdserverpb.ResponseHeader">;
 }
 
-/** Returns the handlers. */
 export function authService(context: ServiceContext, logins: Logins): ServiceHandlers<"etcdserverpb.Auth"> {
   const { gate } = context.backend.internals;
   const change = async (call: CallContext, caller: Caller, made: AccountChange): Promise<Changed> => {
@@ -40,7 +39,7 @@ export function authService(context: ServiceContext, logins: Logins): ServiceHan
     const isWrong = RpcError.is(error) && error.message === ETCD_ERRORS.authFailed[1];
     const isSlowed = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
     context.backend.internals.context.audit?.record({
-      // A name that is no user's may be a password that was typed into the wrong field.
+      // Omit an unknown user name, which may be a password typed into the wrong field.
       user: gate.accounts.user(name)?.name,
       address: peer.address,
       operation: "Authenticate",
@@ -113,7 +112,7 @@ function rejectOnWire(error: unknown): never {
   throw wireError(error);
 }
 
-/** Tells whether auth could be enabled although no administrator has a password. */
+/** Returns whether enabling auth would succeed even though no administrator has a password. */
 function locksEverybodyOut(accounts: Accounts): boolean {
   if (accounts.isEnabled || accounts.user(ROOT)?.roles.includes(ROOT) !== true) return false;
   return ![...accounts.users()].some(({ roles, passwordHash }) => passwordHash !== undefined && roles.includes(ROOT));
@@ -128,14 +127,14 @@ function namesOf(accounts: Iterable<{ readonly name: string }>): string[] {
   return Array.from(accounts, ({ name }) => name).toSorted();
 }
 
-/** Returns the hash that a request brings, or that of its password. */
+/** Returns the hash supplied in the request, or else hashes its password. */
 function hashOf(
   logins: Logins,
   request: { readonly password: string; readonly hashedPassword: string },
 ): string | Promise<string> {
   const { password, hashedPassword } = request;
   if (hashedPassword !== "") {
-    // etcd keeps hashes in base64, and its clients send them so.
+    // etcd stores hashes in base64, and its clients send them that way.
     const hash = [hashedPassword, Buffer.from(hashedPassword, "base64").toString("latin1")].find(isPasswordHash);
     if (hash === undefined || password !== "") throw etcdError("badPasswordHash");
     return hash;

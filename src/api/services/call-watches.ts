@@ -1,6 +1,6 @@
 /**
- * Lets a call wait for a change of the data. The watches end with the call, with the server and
- * with the engine.
+ * Lets a call wait for a data change. Its watches are closed when the call, the server or the
+ * engine ends.
  */
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { CallContext } from "../../rpc/index.ts";
@@ -8,13 +8,13 @@ import type { BackendWatch, EventOrder, PackedEvents } from "../backend.ts";
 import { etcdError, wireError } from "../etcd-errors.ts";
 import type { ServiceContext } from "../service-context.ts";
 
-/** The watches of one call. close() must be called when the call has nothing more to wait for. */
+/** The watches of one call. close() must be called once the call is done waiting. */
 export class CallWatches {
   readonly #context: ServiceContext;
   readonly #forgetStop: () => void;
-  /** The reason why the call has ended. No watch is opened afterwards. */
+  /** Why the call ended. No more watches are opened once this is set. */
   #ended: Error | undefined;
-  /** Rejects the promise for which the call waits. */
+  /** Rejects the promise that the call is waiting on. */
   #reject: ((error: Error) => void) | undefined;
 
   constructor(context: ServiceContext, call: CallContext) {
@@ -33,10 +33,10 @@ export class CallWatches {
   }
 
   /**
-   * Opens watches, and resolves when `onEvents` returns "stop". It also resolves when the history
-   * is gone, and then the caller must read the data again. Rejects when the call ends. If
-   * `onEvents` returns "go on", it must call `taken` when it has used the events. Further events
-   * come only then.
+   * Watches the intervals until `onEvents` returns "stop". Also resolves if the history was
+   * compacted, in which case the caller must read the data again. Rejects when the call ends. If
+   * `onEvents` returns "go on", it must call `taken` after consuming the events, and receives no
+   * more until then.
    */
   until(
     order: { readonly intervals: readonly KeyInterval[] } & Pick<EventOrder, "fromRevision" | "only">,

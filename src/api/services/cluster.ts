@@ -1,6 +1,6 @@
 /**
- * The Cluster service. It has etcd's checks, texts and codes. Requests that would change nothing are
- * answered as etcd does: a member that was removed is not found.
+ * The Cluster service, with etcd's checks, error messages and status codes. No-op requests are also
+ * handled as in etcd: an already removed member is not found.
  */
 import { EngineError } from "../../errors.ts";
 import { areDialable } from "../../host/address.ts";
@@ -12,12 +12,11 @@ import type { MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 
 /**
- * Etcd shows this URL for a member that was started without peer URLs. Its clients expect that
- * every member has one.
+ * etcd reports this URL for a member started without peer URLs, and its clients expect every member
+ * to have one.
  */
 const PEER_URL_DEFAULT = "http://localhost:2380";
 
-/** Returns the handlers. */
 export function clusterService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Cluster"> {
   return {
     MemberAdd: async ({ peerURLs, isLearner }, call, caller) => {
@@ -79,7 +78,7 @@ export async function memberOf(context: ServiceContext, id: string): Promise<Eng
   return member;
 }
 
-/** Changes the members and returns them. Rejects with an error for clients. */
+/** Runs a membership change and returns the resulting members. Rejects with a client-facing error. */
 async function change(
   context: ServiceContext,
   run: () => Promise<Members>,
@@ -95,7 +94,7 @@ async function change(
   }
 }
 
-/** Returns the error for clients of a change of members that was not made. */
+/** Maps a failed membership change to a client-facing error. */
 export function changeError(error: unknown): unknown {
   if (!EngineError.is(error, "REFUSED")) return wireError(error);
   const { reason } = error.details;
@@ -107,8 +106,8 @@ export function changeError(error: unknown): unknown {
 }
 
 /**
- * Returns the address in the form of the engine. Throws etcd's error if a URL is not one of a
- * member. As in etcd, it has a port and no path.
+ * Converts peer URLs to the engine's address format. Throws etcd's error for an invalid URL: as in
+ * etcd, each must have a port and no path.
  */
 export function peerAddressOf(peerURLs: readonly string[]): string {
   const places = peerURLs.map((url) => {
@@ -123,8 +122,8 @@ export function peerAddressOf(peerURLs: readonly string[]): string {
 function memberMessage(context: ServiceContext, member: EngineMember): MessageInit<"etcdserverpb.Member"> {
   const { id, name, peerAddress, clientAddresses, role } = member;
   const recorded = clientAddresses.map((address) => urlOf(address, false));
-  // This server knows its own URLs before the log has them. Other front ends of the same engine may
-  // have further URLs.
+  // This server knows its own URLs before they reach the log. Other servers on the same engine may
+  // have additional URLs.
   const own = id === context.backend.memberId ? context.clientUrls() : [];
   return {
     ID: id,

@@ -1,7 +1,7 @@
 /**
- * d-engine's own client protocol. Each call has one command. There are three read policies, watches
- * of a key or a path, and the list of members. Its clients know errors by number
- * (d_engine_error.proto), and members by 32 bits, which are the low half of a member's id.
+ * d-engine's native client protocol: one command per call, three read policies, watches on a key or
+ * path, and the member list. Errors are numeric codes (d_engine_error.proto), and members are
+ * identified by the low 32 bits of their IDs.
  */
 import type { Consistency } from "../../client/kv.ts";
 import { intervalOf, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
@@ -28,15 +28,15 @@ type ReadRequest = ProtoMessage<"d_engine.client.ClientReadRequest">;
 const ERRORS = PROTO_ENUMS["d_engine.error.ErrorCode"];
 const EVENTS = PROTO_ENUMS["d_engine.client.WatchEventType"];
 const NODE = PROTO_ENUMS["d_engine.common.NodeStatus"];
-/** The read policies, by their numbers. */
+/** Read policies, indexed by wire value. */
 const POLICIES: readonly Consistency[] = ["lease", "linearizable", "eventual"];
 const FOLLOWER = 1;
 const LEADER = 3;
 const LEARNER = 4;
 const PROGRESS_MS = 30_000;
-/** How long a client should wait before it tries again, if there was no leader or no time. */
+/** Suggested retry delay after a timeout or when there is no leader. */
 const RETRY_MS = 100;
-/** The largest number of keys in one read. */
+/** Maximum number of keys in one read. */
 export const READ_KEYS_MAX = 65_536;
 const SLASH = 0x2f;
 
@@ -60,8 +60,8 @@ export function clusterManagementService(
       const { members, role } = context.backend.node;
       const leader = context.backend.node.leader;
       const leading = role === "candidate" ? undefined : members.members.find(({ id }) => id === leader);
-      // Clients connect to the leader as soon as it is named. So it is named only if its address is
-      // known. Until then, clients ask again.
+      // Clients connect to the leader as soon as it is reported, so report it only once its address
+      // is known. Until then, clients retry.
       const isReachable = leading !== undefined && addressOf(context, leading) !== undefined;
       return {
         version: members.index,
@@ -107,8 +107,8 @@ function shortId(id: string): number {
 }
 
 /**
- * Returns the address of a member for clients. It is undefined until the member has told it to the
- * others, for example while a cluster starts.
+ * Returns a member's client address, or undefined until the member has published it, for example
+ * during cluster startup.
  */
 function addressOf(context: ServiceContext, member: Members["members"][number]): string | undefined {
   const own = member.id === context.backend.memberId ? context.clientUrls()[0] : undefined;
@@ -177,7 +177,7 @@ async function answer(context: ServiceContext, act: () => Promise<ClientResponse
     return await act();
   } catch (error) {
     if (!EngineError.is(error)) throw error;
-    // This protocol has no numbers for these errors.
+    // This protocol has no codes for these errors.
     if (error.code === "UNAUTHENTICATED" || error.code === "PERMISSION_DENIED") throw wireError(error);
     return errorResponse(context, error);
   }
@@ -270,7 +270,7 @@ function watch(
 }
 
 /**
- * Returns the interval of a watched key or path. A path begins and ends with a slash. A single
+ * Returns the interval for a watched key or path. A path starts and ends with a slash, and a lone
  * slash means all keys.
  */
 function watchedInterval(key: Uint8Array, isPrefix: boolean): KeyInterval {

@@ -1,6 +1,6 @@
 /**
- * The Election service. Candidates with values wait for their turn, and the oldest candidate leads.
- * This leader belongs to an application, and has nothing to do with Raft's leader.
+ * The Election service. Candidates queue up with a value each, and the oldest is the leader. This
+ * is application-level leadership, unrelated to the Raft leader.
  */
 import {
   CANDIDATE_LEASE_TTL,
@@ -26,7 +26,6 @@ import { kvMessage } from "./kv-requests.ts";
 import { grant } from "./lease.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 
-/** Returns the handlers. */
 export function electionService(context: ServiceContext): ServiceHandlers<"v3electionpb.Election"> {
   return {
     Campaign: (request, call, caller) => {
@@ -50,7 +49,7 @@ export function electionService(context: ServiceContext): ServiceHandlers<"v3ele
     },
     Observe: (request, call) => {
       context.admit(call);
-      // Campaign refuses such a name too, so it never has a leader.
+      // Campaign rejects such a name too, so it can never have a leader.
       if (request.name.length > KEY_BYTES_MAX) throw etcdError("requestTooLarge");
       return withRoom(context, { name: request.name }, () => observe(context, Uint8Array.from(request.name), call));
     },
@@ -79,9 +78,9 @@ async function campaign(
   if (!candidacy.isNew && compareBytes(candidacy.value, value) !== 0) {
     const proclaimed = await ifHeld(context, caller, candidacy, putOf(candidacy.key, value, lease)).catch(
       async (error: unknown) => {
-        // A candidate whose value cannot be written would keep the others waiting, so its key is
-        // deleted. If that fails too, the key is deleted when its lease ends. The client is told the
-        // first error.
+        // Delete the key of a candidate whose value cannot be written, or it would block the
+        // others. If that fails too, the key is deleted when its lease expires. The client gets the
+        // original error.
         await ifHeld(context, caller, candidacy, { kind: "delete", where: candidacy.key, prevKv: false }).catch(() => {});
         throw error;
       },
@@ -90,8 +89,8 @@ async function campaign(
   }
   await waitForTurn(context, name, candidacy, { call, gone: "electionNotLeader" });
   return {
-    // This is the revision of the candidacy, as in etcd. Waiting and later proclamations do not
-    // change it.
+    // As in etcd, this is the revision of the candidacy, regardless of waiting or later
+    // proclamations.
     header: context.header(candidacy.revision),
     leader: { name, key: candidacy.key, rev: candidacy.createRevision, lease },
   };
@@ -112,7 +111,7 @@ function putOf(key: Uint8Array, value: Uint8Array, lease: string): Parameters<ty
 
 type ObserveCall = ResponseStream<ServiceAnswer<"v3electionpb.LeaderResponse">>;
 
-/** Sends the present leader and each of its proclamations, and then the next leader. */
+/** Streams the current leader and each of its proclamations, then does the same for each successor. */
 async function observe(context: ServiceContext, name: Uint8Array, call: ObserveCall): Promise<void> {
   const watches = new CallWatches(context, call);
   try {
@@ -120,8 +119,7 @@ async function observe(context: ServiceContext, name: Uint8Array, call: ObserveC
       const { kv, revision } = await findOldest(context, name);
       const fromRevision = revision + 1;
       if (kv === undefined) {
-        // There is no leader, so this waits for a candidate. Every event after this revision will
-        // be seen.
+        // No leader yet, so wait for a candidate. No event after this revision can be missed.
         call.sendHead();
         await watches.until({ intervals: [candidatesOf(name)], fromRevision, only: undefined }, () => "stop");
         continue;
@@ -145,7 +143,7 @@ function tell(context: ServiceContext, call: ObserveCall, events: PackedEvents, 
     if (event.kind === "delete") return "stop";
     call.send({ header: context.header(events.revision), kv: kvMessage(event.kv) });
   }
-  // The next events come only when the client has read these.
+  // Backpressure: take more events only once the client has read these.
   call.writable().then(taken, () => {});
   return "go on";
 }

@@ -1,6 +1,6 @@
 /**
- * gRPC's health checks. The answer is SERVING while the node is alive, even if it has no majority.
- * HTTP's /readyz checks the majority.
+ * The gRPC health service. It reports SERVING while the node is alive, even without a quorum. The
+ * HTTP endpoint /readyz checks for quorum.
  */
 import type { Timer } from "../../host/clock.ts";
 import { type ResponseStream, RpcError, GrpcStatus } from "../../rpc/index.ts";
@@ -10,10 +10,9 @@ import type { ServiceContext } from "../service-context.ts";
 const SERVING = 1;
 const NOT_SERVING = 2;
 const SERVICE_UNKNOWN = 3;
-/** How often the state is checked for a change. */
+/** Polling interval for state changes. */
 const EVERY_MS = 1_000;
 
-/** Returns the handlers. */
 export function healthService(context: ServiceContext): ServiceHandlers<"grpc.health.v1.Health"> {
   const now = (): number => (context.backend.node.live ? SERVING : NOT_SERVING);
   return {

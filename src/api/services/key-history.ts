@@ -1,16 +1,17 @@
 /**
- * Answers the call History: the versions of one key, with their authors. A watch from the past finds
- * them, so deletions are among them. The caller learns only the authors of this key's revisions.
+ * Implements the History RPC: the versions of one key, with their authors. Versions are collected
+ * with a historical watch, so they include deletions. The caller learns the authors of this key's
+ * revisions only.
  */
 import type { KeyValue } from "../../client/kv.ts";
 import { EngineError } from "../../errors.ts";
 import { REQUEST_TIMEOUT_MS, type Backend } from "../backend.ts";
 import type { MessageInit, ProtoMessage } from "../schema/messages.ts";
 
-/** A page ends when it has so many versions, or so many bytes of values. */
+/** Page limits: number of versions and total value bytes. */
 const PAGE_VERSIONS_MAX = 1_000;
 const PAGE_BYTES_MAX: number = 256 << 10;
-/** The numbers of the kinds on the wire, by the cause of a deletion. */
+/** Wire values of the version kinds. Deletions are keyed by cause. */
 const KINDS = { put: 0, request: 1, expiry: 2, revocation: 3 } as const;
 
 interface Version {
@@ -21,13 +22,13 @@ interface Version {
 
 interface Page {
   readonly versions: Version[];
-  /** The revision at which the next page begins, or 0. */
+  /** Start revision of the next page, or 0. */
   readonly next: number;
 }
 
 const putOf = ({ modRevision: revision, value }: KeyValue): Version => ({ revision, kind: KINDS.put, value });
 
-/** Resolves with one page. Rejects with COMPACTED if history is compacted beyond `from_revision`. */
+/** Reads one page. Rejects with COMPACTED if history is compacted beyond `from_revision`. */
 export async function readKeyHistory(
   backend: Backend,
   { key, from_revision: from, to_revision: until }: ProtoMessage<"d_engine.remote.HistoryRequest">,
@@ -43,13 +44,16 @@ export async function readKeyHistory(
   return { versions: versions.map((version, at) => ({ ...version, author: authors[at] })), next_revision: next, to_revision: to };
 }
 
-/** Begins with the version that the key had when history begins. That may be older than history. */
+/**
+ * Starts with the version that the key had at the start of the retained history, which may have
+ * been written earlier.
+ */
 async function firstPage(backend: Backend, key: Uint8Array, to: number, signal: AbortSignal): Promise<Page> {
   const { client } = backend;
-  // Each round begins at a later revision, and the signal ends the rounds.
+  // Each retry starts at a later revision, and the signal bounds the loop.
   for (let from = 1; ;) {
     try {
-      // After a restore, history begins behind the present revision until something is written.
+      // After a restore, history starts after the current revision until the first write.
       const oldest = await client.get(key, { revision: Math.min(from, backend.revision()), signal });
       const { versions, next } = await page(client, key, { from, to }, signal);
       return { versions: oldest === undefined || oldest.modRevision >= from ? versions : [putOf(oldest), ...versions], next };
@@ -72,7 +76,8 @@ async function page(
   try {
     let bytes = 0;
     await watch.ready();
-    // The progress tells that the watch has passed `to`. The loop below gets any error.
+    // A progress notification shows when the watch has passed `to`. Any error surfaces in the loop
+    // below.
     watch.requestProgress().catch(() => {});
     for await (const batch of watch) {
       if (batch.kind === "events" && batch.revision <= to) {

@@ -1,6 +1,6 @@
 /**
- * Checks ranges and puts before the data is read, and translates them into those of the engine.
- * Single requests and transactions both use this.
+ * Validates range and put requests before any data is read, and converts them to the engine's
+ * types. Shared by single requests and transactions.
  */
 import { compareBytes } from "../../core/bytes.ts";
 import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
@@ -14,21 +14,21 @@ type PutMessage = ProtoMessage<"etcdserverpb.PutRequest">;
 
 const SORTS = ["key", "version", "createRevision", "modRevision", "value"] as const;
 
-/** Refuses invalid ranges. */
+/** Throws if the range request is invalid. */
 export function checkRangeRequest(request: RangeMessage): void {
   if (request.key.length === 0) throw etcdError("emptyKey");
   if (request.sort_order < 0 || request.sort_order > 2 || request.sort_target < 0 || request.sort_target > 4)
     throw etcdError("invalidSortOption");
 }
 
-/** Refuses invalid puts. */
+/** Throws if the put request is invalid. */
 export function checkPutRequest(request: PutMessage): void {
   if (request.key.length === 0) throw etcdError("emptyKey");
   if (request.ignore_value && request.value.length > 0) throw etcdError("valueProvided");
   if (request.ignore_lease && request.lease !== NO_ID) throw etcdError("leaseProvided");
 }
 
-/** Tells whether the request is for one key at the present revision. */
+/** Returns whether the request is for a single key at the current revision. */
 export function isPoint(request: RangeMessage): boolean {
   return (
     request.range_end.length === 0 &&
@@ -41,8 +41,8 @@ export function isPoint(request: RangeMessage): boolean {
 }
 
 /**
- * Tells whether the limit applies in the order of keys, and only the remaining kvs are sorted. Etcd
- * does so if a request has a sort target but no sort order.
+ * Returns whether the limit is applied in key order before sorting, as etcd does for a request with
+ * a sort target but no sort order.
  */
 export function isSortedLate(request: RangeMessage): boolean {
   return (
@@ -57,7 +57,7 @@ export function isSortedLate(request: RangeMessage): boolean {
   );
 }
 
-/** Returns the range as the node is asked for it. */
+/** Converts the request to the range that is read from the node. */
 export function readRangeRequest(request: RangeMessage): RangeRequest {
   const late = isSortedLate(request);
   const limit = Math.max(0, request.limit);
@@ -66,7 +66,7 @@ export function readRangeRequest(request: RangeMessage): RangeRequest {
     limit: request.count_only ? 0 : late ? limit + 1 : limit,
     order: request.sort_order === 2 ? "descending" : "ascending",
     sortBy: late ? "key" : SORTS[request.sort_target]!,
-    // If the sorting happens here, it may need the values.
+    // Sorting here may need the values.
     keysOnly: request.keys_only && !(late && request.sort_target === 4),
     countOnly: request.count_only,
     revision: request.revision > 0 ? request.revision : undefined,
@@ -77,10 +77,7 @@ export function readRangeRequest(request: RangeMessage): RangeRequest {
   };
 }
 
-/**
- * Sorts the kvs and returns those that the client has asked for. `found` has one kv more than the
- * limit, in the order of keys.
- */
+/** Sorts the kvs and applies the limit. `found` is in key order and has up to one kv more than the limit. */
 export function sortLate(
   request: RangeMessage,
   found: UnpackedKv[],
@@ -92,7 +89,7 @@ export function sortLate(
   };
 }
 
-/** Returns a kv as a message. */
+/** Converts a kv to a message. */
 export function kvMessage(kv: UnpackedKv, withValue = true): MessageInit<"mvccpb.KeyValue"> {
   const { key, createRevision, modRevision, version, value, lease } = kv;
   return {

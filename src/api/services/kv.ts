@@ -1,7 +1,6 @@
 /**
- * The KV service. A put or a read of one key goes directly from the bytes of the request into the
- * batch of the tick, and from the packed answer into the bytes of the response. txn.ts handles
- * transactions.
+ * The KV service. A put or single-key read goes straight from the request bytes into the current
+ * tick's batch, and from the packed result to the response bytes. Transactions are in txn.ts.
  */
 import type { ReadWaiter, WriteWaiter } from "../../client/calls/call-sender.ts";
 import type { PutCommandOptions } from "../../core/kv/commands/command.ts";
@@ -27,10 +26,7 @@ import { headerRevision, longDeletion, longResponse, rangeStream } from "./long-
 import { txn } from "./txn.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 
-/**
- * An answer up to about this size is read once and kept in memory. A larger one is read twice, page
- * by page.
- */
+/** A response up to about this size is read once and buffered. A larger one is read twice, page by page. */
 const ANSWER_HELD_BYTES: number = 16 << 20;
 
 type RangeMessage = ProtoMessage<"etcdserverpb.RangeRequest">;
@@ -40,7 +36,6 @@ type RangeAnswer = ServiceAnswer<"etcdserverpb.RangeResponse">;
 const PLAIN_PUT: PutCommandOptions = {};
 const NO_END = new Uint8Array(0);
 
-/** Returns the handlers. */
 export function kvService(context: ServiceContext): ServiceHandlers<"etcdserverpb.KV"> {
   return {
     Range: (request, call, caller) => range(context, request, call, caller),
@@ -82,7 +77,7 @@ function range(
   return rangeAnswer(context, request, caller);
 }
 
-/** Waits for one read. It needs neither a closure nor a promise. */
+/** Waits for one read without allocating a closure or a promise. */
 class PointWaiter extends Later<Uint8Array> implements ReadWaiter {
   readonly #heads: ResponseHeads;
   readonly #shape: RangeMessage;
@@ -139,11 +134,11 @@ function put(context: ServiceContext, request: PutMessage, call: CallContext, ca
   }
 }
 
-/** Waits for one put. It needs neither a closure nor a promise. */
+/** Waits for one put without allocating a closure or a promise. */
 class PutWaiter extends Later<Uint8Array> implements WriteWaiter {
   readonly outlet: CallContext;
   readonly #context: ServiceContext;
-  /** The key whose previous value the client has asked for. */
+  /** The key, if the client requested its previous value. */
   readonly #key: Uint8Array | undefined;
 
   constructor(context: ServiceContext, key: Uint8Array | undefined, outlet: CallContext) {
@@ -195,7 +190,7 @@ function deleteRange(
     (reader) => {
       const { revision, deleted } = reader;
       if (reader.cut) {
-        // The keys are already deleted. Their previous values cannot be read only if history was
+        // The keys are already deleted. Reading their previous values fails only if history was
         // compacted in the meantime.
         return longDeletion(context, readInterval(request.key, request.range_end), { revision, deleted }).catch(() => {
           throw etcdError("answerTooLarge");

@@ -1,7 +1,4 @@
-/**
- * The Lease service. Renewals go through the log like every other command. Those of one tick form
- * one batch.
- */
+/** The Lease service. Renewals go through the log like any other command, batched per event-loop tick. */
 import { REQUEST_TIMEOUT_MS } from "../backend.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { EngineError } from "../../errors.ts";
@@ -16,20 +13,22 @@ import { NEEDS_ADMIN } from "../../core/kv/accounts/judge.ts";
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 
 /**
- * The shortest time to live, in seconds. Shorter ones are raised to it. It is one and a half
- * election timeouts, rounded up, with etcd's defaults.
+ * Minimum TTL in seconds, to which shorter TTLs are raised: 1.5 election timeouts with etcd's
+ * defaults, rounded up.
  */
 const TTL_MIN = 2;
-/** The longest time to live, in seconds. Longer ones are refused. */
+/** Maximum TTL in seconds. Longer TTLs are rejected. */
 const TTL_MAX = 9_000_000_000;
-/** One stream has at most this many renewals in progress. */
+/** Maximum number of in-flight renewals per stream. */
 const RENEWALS_MAX = 256;
-/** How often a new id is tried if the first one is taken. */
+/** Maximum attempts to generate an unused ID. */
 const ID_TRIES = 8;
-/** Only administrators may list more leases. For anybody else, each lease costs a read of its keys. */
+/**
+ * Only administrators may list more leases than this. For other users, authorizing each lease costs
+ * a read of its keys.
+ */
 const JUDGED_LEASES_MAX = 256;
 
-/** Returns the handlers. */
 export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Lease"> {
   return {
     LeaseGrant: async (request, call, caller) => {
@@ -59,7 +58,7 @@ export function leaseService(context: ServiceContext): ServiceHandlers<"etcdserv
   };
 }
 
-/** Grants a lease. Times are in seconds. Rejects with an error for clients. */
+/** Grants a lease. TTLs are in seconds. Rejects with a client-facing error. */
 export async function grant(
   context: ServiceContext,
   request: Pick<ProtoMessage<"etcdserverpb.LeaseGrantRequest">, "TTL" | "ID">,
@@ -82,7 +81,7 @@ export async function grant(
   }
 }
 
-/** Returns a random id, which is a positive number of 63 bits. */
+/** Returns a random positive 63-bit ID. */
 function leaseId(random: Random): string {
   for (;;) {
     const id = randomId(random);
@@ -96,16 +95,16 @@ type KeepAliveCall = DuplexStream<
 >;
 
 /**
- * Answers each request of a stream, in order. It reads no further while many answers wait, so a
- * client that sends without reading gets no more than its share of the server.
+ * Responds to the stream's requests in order. Stops reading while many responses are pending, so
+ * that a client that sends without reading cannot take more than its share of the server.
  */
 async function keepAlive(context: ServiceContext, call: KeepAliveCall, caller: Caller): Promise<void> {
   const forgetStop = context.onStop(() => call.fail(etcdError("stopped")));
   let answers: Promise<void> = Promise.resolve();
   let waiting = 0;
   const answer = async (before: Promise<void>, renewed: ReturnType<typeof renew>): Promise<void> => {
-    // The renewal may fail before it is its turn to be answered. Without a handler until then, the
-    // rejection would end the process.
+    // The renewal may fail before its response is due, and an unhandled rejection would crash the
+    // process.
     renewed.catch(() => {});
     await before;
     if (!call.send(await renewed)) await call.writable();
@@ -116,7 +115,7 @@ async function keepAlive(context: ServiceContext, call: KeepAliveCall, caller: C
     for await (const request of call) {
       waiting++;
       answers = answer(answers, renew(context, request.ID, caller));
-      // The client must be told at once, and not when it sends its next request.
+      // Fail the stream immediately rather than on the client's next request.
       answers.catch((error: unknown) => call.fail(error));
       if (waiting >= RENEWALS_MAX) await answers;
     }
@@ -136,9 +135,7 @@ function renew(context: ServiceContext, id: string, caller: Caller): Promise<Mes
   );
 }
 
-/**
- * Returns whole seconds. An existing lease has at least 1, because 0 means that there is no lease.
- */
+/** Converts to whole seconds. An existing lease reports at least 1, because 0 means not found. */
 function seconds(ms: number): number {
   return ms === 0 ? 0 : Math.max(1, Math.floor(ms / 1_000));
 }
@@ -177,7 +174,7 @@ async function leases(context: ServiceContext, caller: Caller): Promise<ServiceA
     if (denial !== undefined) {
       if (ids.count > JUDGED_LEASES_MAX) throw denial;
       const client = backend.clientOf(caller);
-      // The leases are read one after another, so that only the keys of one are in memory.
+      // Read the leases sequentially, so that only one lease's keys are in memory at a time.
       for (let at = 0; at < ids.count; at++)
         await client.leases.get(leaseFromWords(ids.idHigh[at]!, ids.idLow[at]!)!, { keys: true, timeoutMs: REQUEST_TIMEOUT_MS });
     }

@@ -5,7 +5,7 @@ import { engineBackend, REQUEST_TIMEOUT_MS } from "../backend.ts";
 import { ServiceContext } from "../service-context.ts";
 import { stand } from "./lock-queue.ts";
 
-test("a candidate whose key finds no room in the answer is told to ask again", async (t) => {
+test("a candidate whose key does not fit in the response is told to retry", async (t) => {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   t.after(() => engine.close());
   const context = new ServiceContext(engineBackend(engine), () => [], 1_000);
@@ -13,7 +13,8 @@ test("a candidate whose key finds no room in the answer is told to ask again", a
   const long = { key: Buffer.from("long/1"), value: Buffer.alloc(1_000_000), lease };
   const { createRevision } = await stand(context, undefined, long);
   await engine.put("large", new Uint8Array(1_040_000));
-  // The server's calls and this one have the same timeout. So they share a batch, and its 64 MiB.
+  // This call has the same timeout as the server's calls, so they share a batch and its 64 MiB
+  // limit.
   const success = [{ put: "x", value: "" }, ...Array.from({ length: 64 }, () => ({ get: "large" }))];
   const filling = engine.txn({ success }, { timeoutMs: REQUEST_TIMEOUT_MS });
   await assert.rejects(stand(context, undefined, long), /too many requests/);

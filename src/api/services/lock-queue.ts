@@ -1,8 +1,7 @@
 /**
- * The common part of locks and elections. Each candidate has a key below the name, and the oldest
- * candidate is the owner. The others wait. The keys are the same as those of etcd's own clients
- * (name/lease). So clients that build locks on plain keys and clients that use this service exclude
- * each other.
+ * The queue behind locks and elections. Each candidate has a key under the name; the oldest
+ * candidate is the owner and the others wait. The key layout (name/lease) is that of etcd's client
+ * libraries, so client-side locks and locks taken through this service exclude each other.
  */
 import { equalBytes, intervalOf, type KeyInterval } from "../../core/bytes.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
@@ -16,25 +15,22 @@ import type { ServiceContext } from "../service-context.ts";
 import { CallWatches } from "./call-watches.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 
-/**
- * The time to live of the lease that the server grants to a candidate without one, in seconds.
- * Nobody renews that lease.
- */
+/** TTL, in seconds, of the lease granted to a candidate that has none. That lease is never renewed. */
 export const CANDIDATE_LEASE_TTL = 60;
 
 const NOTHING = new Uint8Array(0);
 
 /**
- * A name costs this many times its length while a call waits. It is part of the request, of keys
- * and of the bounds of watches, both here and in the node.
+ * Number of copies of the name that a waiting call holds: in the request, keys and watch bounds,
+ * both here and in the node.
  */
 const NAME_COPIES = 8;
-/** A value is held in the request and as a copy. */
+/** The value is held in the request and in one copy. */
 const VALUE_COPIES = 2;
 
 /**
- * Runs a call that may wait for long. Rejects at once if the calls that already wait leave no
- * memory for its name and value.
+ * Runs a call that may wait for a long time. Rejects immediately if its name and value do not fit
+ * in the waiters' memory budget.
  */
 export async function withRoom<T>(
   context: ServiceContext,
@@ -50,27 +46,27 @@ export async function withRoom<T>(
   }
 }
 
-/** Returns the interval with the keys of all candidates for a name. */
+/** Returns the key interval of all candidates for a name. */
 export function candidatesOf(name: Uint8Array): KeyInterval {
   const start = Buffer.concat([name, Buffer.from("/")]);
   const end = Uint8Array.from(start);
-  end[end.length - 1] = 0x30; // This is the byte after "/".
+  end[end.length - 1] = 0x30; // The byte after "/".
   return { start, end };
 }
 
-/** Returns the key of a candidate. Its lease is a signed number in hex, as Go prints it. */
+/** Returns a candidate's key. The lease ID is formatted as signed hex, as Go prints it. */
 export function candidateKey(name: Uint8Array, lease: string): Uint8Array {
   const id = BigInt.asIntN(64, BigInt(`0x${lease}`));
   return Buffer.concat([name, Buffer.from(`/${id.toString(16)}`)]);
 }
 
-/** Tells whether the key and its lease are those of a candidate. */
+/** Returns whether the key is a candidate key for this lease. */
 export function isCandidateKey(key: Uint8Array, lease: string | undefined): boolean {
   const ending = lease === undefined ? undefined : candidateKey(NOTHING, lease);
   return ending !== undefined && equalBytes(key.subarray(-ending.length), ending);
 }
 
-/** The key of a candidate, as it was read. */
+/** A candidate's key, as created or read. */
 export interface Candidacy {
   readonly key: Uint8Array;
   readonly createRevision: number;
@@ -80,7 +76,7 @@ export interface Candidacy {
   readonly isNew: boolean;
 }
 
-/** Creates the key of a candidate if it does not exist. Rejects with an error for clients. */
+/** Creates a candidate's key unless it exists. Rejects with a client-facing error. */
 export function stand(
   context: ServiceContext,
   caller: Caller | undefined,
@@ -105,7 +101,8 @@ export function stand(
       (reader): Candidacy => {
         const { revision, succeeded } = reader;
         if (succeeded) return { key, createRevision: revision, value, revision, isNew: true };
-        // Other answers have taken the room. Nothing was written, so the client may ask again.
+        // Other results used up the batch's size limit. Nothing was written, so the client may
+        // retry.
         if (reader.cut) throw etcdError("tooManyRequests");
         const answers = reader.answers();
         answers.next();
@@ -117,16 +114,16 @@ export function stand(
 }
 
 /**
- * Changes the code of the error for a missing lease, because these services have another one in
- * etcd.
+ * Remaps the lease-not-found error, which has a different status code in etcd's lock and election
+ * services.
  */
 function rejectAsRecipe(error: unknown): never {
   throw (error as Error).message === etcdError("leaseNotFound").message ? etcdError("recipeLeaseNotFound") : error;
 }
 
 /**
- * Runs the operation if the key still exists and was created at this revision. The result says
- * whether it was run.
+ * Runs the operation if the key still exists with this create revision. The result indicates
+ * whether it ran.
  */
 export function ifHeld(
   context: ServiceContext,
@@ -176,9 +173,8 @@ function candidatesBy(order: RangeRequest["order"], name: Uint8Array, maxCreateR
 }
 
 /**
- * Tells whether a candidate's own key still exists, and reads the key of the candidate just before
- * it, at one revision. No value is read. So the answer is short, and need not wait until other
- * answers have left the memory.
+ * Checks that a candidate's key still exists and finds its immediate predecessor, both at one
+ * revision. No values are read, so the response is small and never waits for the memory budget.
  */
 async function lookAround(
   context: ServiceContext,
@@ -188,7 +184,7 @@ async function lookAround(
   const older = { ...candidatesBy("descending", name, createRevision - 1), keysOnly: true };
   const txn: TxnCommand = { compare: [created(key, createRevision)], success: [{ kind: "range", request: older }], failure: [] };
   try {
-    // The bytes are copied, because packTxn() uses its buffer again at the next call.
+    // Copy, because packTxn() reuses its buffer.
     const reader = new ResultReader(await context.backend.readTxn(() => packTxn(txn).slice(), "linearizable"));
     reader.next();
     const { succeeded: isHeld, revision } = reader;
@@ -202,10 +198,10 @@ async function lookAround(
 }
 
 /**
- * Waits until this candidate is the oldest. Resolves with the revision at which it is, and whether
- * it had to wait. Rejects with `gone` as soon as the candidate's own key is deleted, which usually
- * means that its lease has ended. Rejects also when the call is cancelled. Then the key is deleted,
- * if this call has created it.
+ * Waits until this candidate is the oldest. Resolves to the revision at which it is, and whether it
+ * had to wait. Rejects with `gone` as soon as the candidate's own key is deleted, usually because
+ * its lease expired. Also rejects if the call is canceled, and then deletes the key if this call
+ * created it.
  */
 export async function waitForTurn(
   context: ServiceContext,
@@ -219,15 +215,15 @@ export async function waitForTurn(
       const { isHeld, older, revision } = await lookAround(context, name, candidacy);
       if (!isHeld) throw etcdError(gone);
       if (older === undefined) return { hasWaited, revision };
-      // The candidate's own key is watched too, because it is deleted when its lease ends.
+      // Also watch the candidate's own key, which is deleted when its lease ends.
       const intervals = [intervalOf(candidacy.key), intervalOf(older)];
       await watches.until({ intervals, fromRevision: revision + 1, only: "deletes" }, () => "stop");
     }
   } catch (error) {
     if (candidacy.isNew) {
-      // The server itself deletes the key, because the caller may just have lost that right.
+      // Delete as the server, because the caller may have just lost the permission.
       ifHeld(context, undefined, candidacy, { kind: "delete", where: candidacy.key, prevKv: false }).catch(() => {
-        // The key is deleted when its lease ends.
+        // The key will be deleted with its lease.
       });
     }
     throw error;

@@ -1,6 +1,6 @@
 /**
- * The Lock service. A lock is held while its key exists, which is until Unlock is called or its
- * lease ends.
+ * The Lock service. A lock is held as long as its key exists: until Unlock is called or its lease
+ * expires or is revoked.
  */
 import { CANDIDATE_LEASE_TTL, candidateKey, isCandidateKey, stand, waitForTurn, withRoom } from "./lock-queue.ts";
 import type { CallContext } from "../../rpc/index.ts";
@@ -12,7 +12,6 @@ import { grant } from "./lease.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 
-/** Returns the handlers. */
 export function lockService(context: ServiceContext): ServiceHandlers<"v3lockpb.Lock"> {
   return {
     Lock: (request, call, caller) => {
@@ -22,7 +21,8 @@ export function lockService(context: ServiceContext): ServiceHandlers<"v3lockpb.
     Unlock: async (request, call, caller) => {
       context.admit(call);
       if (request.key.length === 0) throw etcdError("recipeEmptyKey");
-      // Any other key stays as it is. The server reads it, because the caller may only have the right to write.
+      // Leave the key alone unless it is a lock key. Read it as the server, because the caller may
+      // have only write permission.
       const kv = await new Promise<UnpackedKv | undefined>((take, reject) => {
         context.backend.read(request.key, "linearizable", { take, reject });
       }).catch((error: unknown) => Promise.reject(wireError(error) as Error));

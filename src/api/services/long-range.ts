@@ -1,7 +1,7 @@
 /**
- * Answers ranges page by page, with bounded memory. In RangeStream each page is a message of its
- * own. An answer to Range that is too large for the memory is read twice: first to compute its
- * length, and then to send it.
+ * Serves ranges page by page, with bounded memory. RangeStream sends each page as a separate
+ * message. A Range response that is too large to buffer is read twice: first to compute its size,
+ * then to send it.
  */
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { LongMessage, type ResponseStream } from "../../rpc/index.ts";
@@ -35,9 +35,9 @@ function encodeKvs(tag: number, kvs: Uint8Array, returned: number): Uint8Array {
   return piece;
 }
 
-/** Makes the parts of a response: the head, and then whole fields for each page. */
+/** Encodes a response in chunks: the head, then complete fields for each page. */
 interface PageEncoding {
-  /** Returns the head. `more` is that of the last page. */
+  /** Encodes the head. `more` comes from the last page. */
   head(more: boolean): Uint8Array;
   fields(page: PackedRange): Uint8Array;
   /** Returns the size of the fields, if it can be computed without encoding them. */
@@ -45,8 +45,8 @@ interface PageEncoding {
 }
 
 /**
- * Returns the RangeResponse of a range with several pages. The pages are closed when the response
- * was sent or has failed.
+ * Returns the RangeResponse for a multi-page range. The pages are closed once the response has been
+ * sent or has failed.
  */
 export function longResponse(context: ServiceContext, request: RangeMessage, found: RangePages): Promise<LongMessage> {
   const end = { kvs: NO_KVS, returned: 0, count: found.first.count, revision: headerRevision(context, request, found.first) };
@@ -59,8 +59,8 @@ export function longResponse(context: ServiceContext, request: RangeMessage, fou
 }
 
 /**
- * Returns the DeleteRangeResponse of a deletion whose previous values were too large for the answer
- * of its batch. They are read from history, at the revision before the deletion.
+ * Returns the DeleteRangeResponse for a deletion whose previous values exceeded its batch's result
+ * size limit. They are read from history, at the revision before the deletion.
  */
 export async function longDeletion(
   context: ServiceContext,
@@ -76,7 +76,7 @@ export async function longDeletion(
   });
 }
 
-/** Returns a response with several pages. `sort` returns the pages in another order. */
+/** Returns a multi-page response. `sort`, if given, supplies the pages in a different order. */
 export async function longMessage(
   context: ServiceContext,
   found: RangePages,
@@ -96,7 +96,7 @@ export async function longMessage(
   }
 }
 
-/** Reads all pages once to compute their length. */
+/** First pass: computes the encoded size of all pages. */
 async function measure(pages: RangePages, encoding: PageEncoding): Promise<{ readonly bytes: number; readonly more: boolean }> {
   let bytes = 0;
   let more = false;
@@ -111,10 +111,7 @@ async function measure(pages: RangePages, encoding: PageEncoding): Promise<{ rea
   return { bytes, more };
 }
 
-/**
- * This is not a generator, because a generator would keep each piece in memory until the next one
- * is needed.
- */
+/** Not a generator, which would keep each chunk alive until the next one is requested. */
 function piecesOf(
   head: Uint8Array,
   pages: RangePages,
@@ -157,9 +154,9 @@ export function headerRevision(context: ServiceContext, request: RangeMessage, {
 }
 
 /**
- * Sorts the range if it has a sort target but no sort order. Then the limit applies in the order of
- * keys, and only the remaining kvs are sorted. `found` has one kv more than the limit. Its last key
- * becomes the end of a range that the node can sort.
+ * Handles a sort target without a sort order, where the limit is applied in key order before
+ * sorting. `found` has one kv more than the limit, and its last key becomes the end of a range that
+ * the node can sort.
  */
 async function sortedPages(request: RangeMessage, found: RangePages): Promise<RangePages> {
   const inOrder = readRangeRequest(request);
@@ -170,10 +167,7 @@ async function sortedPages(request: RangeMessage, found: RangePages): Promise<Ra
   return found.again({ ...readRangeRequest({ ...request, limit: 0 }), interval, limit: request.limit });
 }
 
-/**
- * Answers RangeStream in small parts. All but the last have only kvs. The last one also has the
- * other fields.
- */
+/** Serves RangeStream in small chunks. Only the last one carries fields other than kvs. */
 export async function rangeStream(
   context: ServiceContext,
   request: RangeMessage,
@@ -201,7 +195,7 @@ export async function rangeStream(
   }
 }
 
-/** Returns a RangeStreamResponse that has only kvs. */
+/** Encodes a RangeStreamResponse that carries only kvs. */
 function partOf({ kvs, returned }: PackedRange): Uint8Array {
   const bytes = packedBytes(kvs, returned);
   const part = Buffer.allocUnsafe(1 + varintBytes(bytes) + bytes);

@@ -1,6 +1,6 @@
 /**
- * The Maintenance service. Its answers are about the member that is asked. Methods that the engine
- * does not have are answered with UNIMPLEMENTED.
+ * The Maintenance service. Responses describe the member that serves the call. Methods that the
+ * engine does not support return UNIMPLEMENTED.
  */
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { EngineError } from "../../errors.ts";
@@ -19,7 +19,6 @@ const ALARM_NONE = 0;
 const ALARM_NOSPACE = 1;
 const ALARM_CORRUPT = 2;
 
-/** Returns the handlers. */
 export function maintenanceService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Maintenance"> {
   return {
     Alarm: (request, call, caller) => {
@@ -37,10 +36,7 @@ export function maintenanceService(context: ServiceContext): ServiceHandlers<"et
   };
 }
 
-/**
- * Returns the present alarms of all members, as far as this member knows them. They end by
- * themselves.
- */
+/** Returns the active alarms of all members, as far as this member knows. Alarms clear automatically. */
 export function alarmsOf(context: ServiceContext): MessageInit<"etcdserverpb.AlarmMember">[] {
   const { backend } = context;
   const node = backend.node;
@@ -62,9 +58,10 @@ async function alarm(
     const alarms = alarmsOf(context).filter(({ alarm: kind }) => wanted === ALARM_NONE || kind === wanted);
     return { header: context.header(), alarms };
   }
-  // Clients cannot raise an alarm. They can ask to end one, but it lasts as long as its cause.
+  // Clients cannot raise an alarm. They can request that one be disarmed, but it persists as long
+  // as its cause does.
   if (action === 1 && wanted !== ALARM_NONE) throw unimplemented("raising an alarm");
-  // Wrong data are no reason for an alarm any more when the member has fetched the right ones.
+  // A divergence alarm clears once the member has fetched the correct data.
   if (action === 2 && wanted === ALARM_CORRUPT && memberID !== NO_ID) {
     await context.backend
       .clientOf(caller)
@@ -84,7 +81,8 @@ async function status(context: ServiceContext, call: CallContext): Promise<Messa
     return `memberID:${id} alarm:${kind === ALARM_NOSPACE ? "NOSPACE" : "CORRUPT"} `;
   });
   if (node.leader === undefined) errors.unshift(ETCD_ERRORS.noLeader[1]);
-  // The warnings tell for whom a member waits before its cluster is founded. Then there is no id yet.
+  // Before bootstrap there is no cluster ID, and the warnings list the peers that the member is
+  // waiting for.
   const header = backend.clusterId === "" ? { member_id: backend.memberId } : context.header();
   return {
     header,
@@ -103,7 +101,7 @@ async function status(context: ServiceContext, call: CallContext): Promise<Messa
 
 /**
  * Waits until a restarted member may report its revision, as an eventual read does. A member that
- * cannot catch up by waiting reports its condition at once, without a revision.
+ * cannot catch up by waiting reports its condition immediately, without a revision.
  */
 async function caughtUp({ backend }: ServiceContext): Promise<void> {
   const { node } = backend;
@@ -122,7 +120,7 @@ async function moveLeader(
   context.admit(call);
   const { backend } = context;
   const node = backend.node;
-  // Etcd's clients look for the leader and ask it. Other members must refuse.
+  // etcd clients locate the leader and send it this call. Other members must reject it.
   if (node.role !== "leader") throw etcdError("notLeader");
   const target = node.members.members.find(({ id }) => id === request.targetID);
   if (target === undefined || target.role === "learner") throw etcdError("badTransferee");
@@ -140,7 +138,7 @@ function downgrade(
   request: ProtoMessage<"etcdserverpb.DowngradeRequest">,
 ): MessageInit<"etcdserverpb.DowngradeResponse"> {
   const { action, version } = request;
-  // There is never a running downgrade, and cancelling none is not an error.
+  // No downgrade is ever in progress, and canceling nothing is not an error.
   if (action === 2) return { header: context.header(), version: ETCD_CLUSTER_VERSION };
   if (action !== 0 && action !== 1) throw etcdError("unknownMethod");
   if (!/^\d+\.\d+(\.\d+)?$/.test(version)) throw etcdError("wrongDowngradeVersion");

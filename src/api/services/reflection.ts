@@ -1,4 +1,4 @@
-/** gRPC's server reflection. It lists the services and sends the descriptors of their files. */
+/** gRPC server reflection, which lists the services and serves their file descriptors. */
 import { fileDescriptor, fileOf, protoFileNamed, type ProtoFile } from "../codec/file-descriptors.ts";
 import type { ServiceAnswer, ServiceHandlers } from "../handlers.ts";
 import { ENUMS, MESSAGES, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
@@ -10,7 +10,6 @@ type Response = MessageInit<"grpc.reflection.v1.ServerReflectionResponse">;
 const NOT_FOUND = 5;
 const UNIMPLEMENTED = 12;
 
-/** Returns the handlers. */
 export function reflectionService(): ServiceHandlers<"grpc.reflection.v1.ServerReflection"> {
   return {
     ServerReflectionInfo: async (call) => {
@@ -38,7 +37,7 @@ function answerOf(request: Request): Response {
   return { error_response: { error_code: UNIMPLEMENTED, error_message: "there are no extensions" } };
 }
 
-/** Returns the file that defines a message, an enumeration, a service or a method. */
+/** Returns the file that defines a message, enum, service or method. */
 function fileWith(symbol: string): ProtoFile | undefined {
   const isService = Object.keys(SERVICES).some(
     (service) =>
@@ -48,7 +47,7 @@ function fileWith(symbol: string): ProtoFile | undefined {
   return isService || symbol in MESSAGES || symbol in ENUMS ? fileOf(symbol) : undefined;
 }
 
-/** Returns the file and all files that it imports. */
+/** Returns the file and its transitive imports. */
 function filesFrom(file: ProtoFile | undefined, wanted: string): Response {
   if (file === undefined) return { error_response: { error_code: NOT_FOUND, error_message: `not found: ${wanted}` } };
   const files: ProtoFile[] = [];

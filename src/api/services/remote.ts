@@ -1,4 +1,4 @@
-/** The service for connect(). remote/served-stream.ts serves a stream. */
+/** The service behind connect(). Each stream is served by remote/served-stream.ts. */
 import { AnswerRoom } from "../answer-room.ts";
 import { etcdError, wireError } from "../etcd-errors.ts";
 import { FewAtATime } from "../few-at-a-time.ts";
@@ -8,10 +8,10 @@ import { WriteWindow } from "../remote/write-window.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { readKeyHistory } from "./key-history.ts";
 
-/** So many pages of histories are read at a time. Each may look through all of history. */
+/** Maximum number of concurrent history page reads. Each may scan the entire history. */
 const HISTORIES_MAX = 4;
 
-/** Returns the handlers. `messageBytesMax` is the size of the largest request that the server takes. */
+/** Returns the handlers. `messageBytesMax` is the server's maximum request size. */
 export function remoteService(context: ServiceContext, messageBytesMax: number): ServiceHandlers<"d_engine.remote.Remote"> {
   const room = new AnswerRoom(Math.max(context.backend.watchesBytesMax, 4 * messageBytesMax));
   const { answerBytesMax } = context.backend.internals.context.settings;
@@ -47,7 +47,7 @@ export function remoteService(context: ServiceContext, messageBytesMax: number):
       try {
         for await (const request of call) {
           stream.receive(request);
-          // A client that does not read its answers cannot ask for more.
+          // Backpressure: stop reading requests from a client that is not reading its responses.
           if (writable !== undefined) await writable;
           const readable = stream.whenReadable();
           if (readable !== undefined) await readable;

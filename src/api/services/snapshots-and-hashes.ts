@@ -1,7 +1,7 @@
 /**
- * The methods of the Maintenance service that concern the data of the member that is asked: its
- * hash, and snapshots. A snapshot has the format of this package's backups. Etcd's tools can only
- * check its length and digest.
+ * The Maintenance methods that operate on the serving member's data: hashes and snapshots. A
+ * snapshot uses this package's backup format, so etcd's tools can verify only its length and
+ * digest.
  */
 import type { ResponseStream } from "../../rpc/index.ts";
 import { BACKUP_DIGEST_BYTES } from "../../client/data/backup.ts";
@@ -11,24 +11,24 @@ import type { ProtoMessage, MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { ETCD_VERSION } from "../versions.ts";
 
-/** The size of the largest part of a snapshot. */
+/** Maximum size of a snapshot chunk. */
 const BLOB_BYTES_MAX = 32 << 10;
-/** A hash of all data may take longer than other calls. */
+/** Hashing the whole store may take longer than other calls. */
 const HASH_TIMEOUT_MS = 60_000;
 
-/** Returns the hash at the newest revision that this member has applied. */
+/** Returns the hash at this member's latest applied revision. */
 export async function hash(context: ServiceContext): Promise<MessageInit<"etcdserverpb.HashResponse">> {
   const found = await hashAt(context, 0);
   return { header: context.header(), hash: wireHash(found.hash) };
 }
 
-/** Returns the hash at a revision. 0 means the newest revision that this member has applied. */
+/** Returns the hash at a revision. 0 means this member's latest applied revision. */
 export async function hashKv(
   context: ServiceContext,
   request: ProtoMessage<"etcdserverpb.HashKVRequest">,
 ): Promise<MessageInit<"etcdserverpb.HashKVResponse">> {
   const { hash: found, revision, compactRevision } = await hashAt(context, request.revision);
-  // The hash may have a newer revision than backend.revision() tells. The header must not be older.
+  // The hash's revision may be ahead of backend.revision(), and the header must not be behind it.
   const header = context.header(Math.max(revision, context.backend.revision()));
   return { header, hash: wireHash(found), compact_revision: compactRevision > 1 ? compactRevision : -1, hash_revision: revision };
 }
@@ -50,9 +50,9 @@ async function hashAt(
 }
 
 /**
- * Sends a backup in parts. The number of remaining bytes is an estimate from the size that the
- * quota counts. It is at least the size of the digest until the digest is sent, because clients
- * take 0 as the end.
+ * Streams a backup in chunks. The remaining byte count is estimated from the size that counts
+ * against the quota. It stays at or above the digest size until the digest is sent, because clients
+ * treat 0 as the end.
  */
 export async function snapshot(
   { backend }: ServiceContext,
@@ -78,7 +78,7 @@ export async function snapshot(
   }
 }
 
-/** Returns the estimate of the remaining bytes. */
+/** Sends one part in chunks, and returns the estimated remaining bytes. */
 async function sendPart(
   part: Uint8Array,
   leftBefore: number,

@@ -1,7 +1,4 @@
-/**
- * Translates transactions of clients into commands of the engine, and packed answers into
- * responses.
- */
+/** Converts client transactions to engine commands, and packed results to responses. */
 import { auditDenial } from "../../client/auth/audited-calls.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { packTxn } from "../../core/kv/commands/txn-codec.ts";
@@ -27,14 +24,13 @@ type CompareMessage = ProtoMessage<"etcdserverpb.Compare">;
 
 /** The tag of TxnResponse.responses. */
 const RESPONSE = 0x1a;
-/** A nested TxnResponse begins with an empty header, and with `succeeded` if that is true. */
+/** A nested TxnResponse starts with an empty header, followed by `succeeded` if it is true. */
 const NESTED_FAILED = Uint8Array.of(0x0a, 0);
 const NESTED_SUCCEEDED = Uint8Array.of(0x0a, 0, 0x10, 1);
 const NOTHING = new Uint8Array(0);
 const RESULTS: readonly CompareResult[] = ["equal", "greater", "less", "not"];
 const TARGETS = ["version", "createRevision", "modRevision", "value", "lease"] as const;
 
-/** Handles a transaction. */
 export function txn(
   context: ServiceContext,
   request: TxnMessage,
@@ -55,10 +51,7 @@ export function txn(
   );
 }
 
-/**
- * Runs a transaction that only reads, without the log. If every range is serializable, it needs no
- * majority.
- */
+/** Runs a read-only transaction, bypassing the log. It needs no quorum if every range is serializable. */
 async function read(
   context: ServiceContext,
   request: TxnMessage,
@@ -68,7 +61,7 @@ async function read(
   const ops = [...request.success, ...request.failure];
   const isLocal = ops.length > 0 && ops.every((op) => op.request_range?.serializable === true);
   try {
-    // The bytes are copied, because packTxn() uses its buffer again at the next call.
+    // Copy, because packTxn() reuses its buffer.
     const results = await context.backend.readTxn(
       () => packTxn(command, context.backend.txnOpsMax).slice(),
       isLocal ? "eventual" : "linearizable",
@@ -100,8 +93,8 @@ function answerOf(context: ServiceContext, request: TxnMessage, reader: ResultRe
 }
 
 /**
- * Returns the transaction as a command of the engine. Refuses what etcd refuses before it reads the
- * data.
+ * Converts the transaction to an engine command, applying the checks that etcd makes before reading
+ * any data.
  */
 export function txnCommand(request: TxnMessage, opsLeft: number): TxnCommand {
   const { compare, success, failure } = request;
@@ -133,10 +126,10 @@ function txnCompare(compare: CompareMessage): TxnCompare | undefined {
   }
   if (target === undefined) {
     if (result === "equal") return undefined;
-    // This comparison is never true.
+    // A comparison that is always false.
     return { where, target: "version", result: "less", number: 0, value: NOTHING, lease: undefined };
   }
-  // The operand is 0 or empty if the request has an operand for another target.
+  // The operand defaults to 0 or empty if the request supplies one for a different target.
   const lease = target === "lease" ? compare.lease : undefined;
   return {
     where,
@@ -190,8 +183,8 @@ function txnOp(op: OpMessage, opsLeft: number): TxnCommandOp {
 }
 
 /**
- * Returns the next answer as the parts of a field of a TxnResponse. A nested transaction includes
- * its own answers.
+ * Encodes the next result as the chunks of one TxnResponse field. A nested transaction includes its
+ * own results.
  */
 function responseOf(op: OpMessage, answers: TxnAnswerReader): readonly Uint8Array[] {
   answers.next();
@@ -207,7 +200,10 @@ function responseOf(op: OpMessage, answers: TxnAnswerReader): readonly Uint8Arra
   return responseField(0x22, [succeeded ? NESTED_SUCCEEDED : NESTED_FAILED, ...ops.flatMap((one) => responseOf(one, answers))]);
 }
 
-/** Returns the parts of a field whose ResponseOp has `response` under `tag`. The response may be long, so it is not copied. */
+/**
+ * Returns the chunks of a field whose ResponseOp holds `response` under `tag`. The response may be
+ * large, so it is not copied.
+ */
 function responseField(tag: number, response: readonly Uint8Array[]): readonly Uint8Array[] {
   let bytes = 0;
   for (const part of response) bytes += part.length;

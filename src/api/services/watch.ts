@@ -1,11 +1,8 @@
-/**
- * The Watch service. One stream can have many watches. watches/watch-stream.ts handles a stream.
- */
+/** The Watch service. A stream multiplexes many watches and is handled by watches/watch-stream.ts. */
 import type { ServiceHandlers } from "../handlers.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { WatchStream } from "../watches/watch-stream.ts";
 
-/** Returns the handlers. */
 export function watchService(context: ServiceContext): ServiceHandlers<"etcdserverpb.Watch"> {
   return {
     Watch: (call, caller) => {

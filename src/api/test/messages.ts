@@ -1,13 +1,13 @@
-/** Makes random messages of any type from the table, for fast-check. */
+/** fast-check arbitraries for every message type in the table. */
 import fc from "fast-check";
 import { ENUMS, fieldsOf, fieldTypeOf, MESSAGES, type FieldType, type MessageName } from "../schema/messages.ts";
 
-/** The messages of the services. */
+/** The message types used by the services. */
 export const SERVED: readonly MessageName[] = (Object.keys(MESSAGES) as MessageName[]).filter(
   (name) => !name.startsWith("google."),
 );
 
-/** Returns a message of this type, with some of its fields. */
+/** Returns an arbitrary for the message type, with a random subset of fields set. */
 export function messageArbitrary(name: string, depth = 0): fc.Arbitrary<Record<string, unknown>> {
   const fields = fieldsOf(name);
   const values = Object.fromEntries(
@@ -18,7 +18,7 @@ export function messageArbitrary(name: string, depth = 0): fc.Arbitrary<Record<s
     }),
   );
   return fc.record(values, { requiredKeys: [] }).map((message) => {
-    // A message has only one field of each oneof.
+    // Keep at most one field of each oneof.
     const taken = new Set<string>();
     for (const [field, row] of fields) {
       const oneof = row[2];

@@ -1,6 +1,6 @@
 /**
- * Tests the watches of clients with a real engine. Whatever clients take, and when, each watch must
- * get every event that it wants, once and in order, in whole revisions.
+ * Tests client watches against a real engine. However and whenever clients consume responses, each
+ * watch must receive every matching event exactly once, in order and in whole revisions.
  */
 import assert from "node:assert/strict";
 import { setImmediate as turn } from "node:timers/promises";
@@ -33,13 +33,13 @@ interface ClientOptions {
   readonly takesParts?: boolean;
 }
 
-/** A client with one watch, which takes responses only when the test allows it. */
+/** A client with one watch that consumes responses only when the test allows it. */
 class Client {
   readonly key: string;
   readonly sent: Sent[] = [];
   readonly progress: number[] = [];
   readonly batches: number[] = [];
-  /** The revisions that were too large for the memory. */
+  /** Revisions that were too large to hold in memory. */
   readonly longs: number[] = [];
   registered: number | undefined;
   ended: unknown;
@@ -79,7 +79,7 @@ class Client {
     this.#request({ create_request: { ...range, start_revision: options.fromRevision ?? 0, watch_id: NO_ID } });
   }
 
-  /** Allows this many more responses. */
+  /** Allows `count` more responses. */
   take(count: number): void {
     this.takes += count;
     this.#drained?.();
@@ -143,7 +143,7 @@ interface Served {
   readonly watches: LocalWatches;
 }
 
-/** Runs with an engine and the services in front of it. `bytesMax` bounds the logs of all feeds. */
+/** Calls `run` with an engine and its services. `bytesMax` limits the combined size of all feed logs. */
 async function withServices<T>(
   bytesMax: number | undefined,
   run: (served: Served) => Promise<T>,
@@ -201,7 +201,7 @@ const steps: fc.Arbitrary<Step> = fc.oneof(
   { weight: 4, arbitrary: fc.constant({ kind: "turn" as const }) },
 );
 
-void test("Each watch is sent all events after its first revision, once and in order, however slow its client is", async () => {
+void test("each watch receives every event after its start revision once and in order, however slow its client is", async () => {
   await fc.assert(
     fc.asyncProperty(fc.array(steps, { maxLength: 60 }), fc.constantFrom(1, 20_000, 200_000), async (plan, bytesMax) => {
       await withServices(bytesMax, async ({ engine, context, watches }) => {
@@ -239,8 +239,8 @@ void test("Each watch is sent all events after its first revision, once and in o
             client.close();
             clients.splice(clients.indexOf(client), 1);
           } else {
-            // A stream answers one request after another, and none before the first revision of
-            // its watch.
+            // A stream handles requests in order, and responds to none before its watch's start
+            // revision.
             if (!asked.has(client) && (froms.get(client) ?? 0) <= newest) asked.set(client, newest);
             client.requestProgress();
           }
@@ -272,7 +272,7 @@ void test("Each watch is sent all events after its first revision, once and in o
   );
 });
 
-void test("Revisions that waited together are sent together, and no response with several is larger than a frame", async () => {
+void test("queued revisions are batched, and no multi-revision response exceeds a frame", async () => {
   await withServices(undefined, async ({ engine, context }) => {
     const [slow, fast] = [new Client(context, "a", { takes: 1 }), new Client(context, "a")];
     await until(() => slow.registered !== undefined && fast.registered !== undefined);
@@ -288,7 +288,7 @@ void test("Revisions that waited together are sent together, and no response wit
   });
 });
 
-void test("Events that a client does not take are dropped at the bound, and its watch continues from history", async () => {
+void test("unconsumed events are dropped at the limit, and the watch resumes from history", async () => {
   await withServices(100_000, async ({ engine, context, watches }) => {
     const [stuck, other] = [new Client(context, "a", { takes: 0 }), new Client(context, "a")];
     await until(() => stuck.registered !== undefined && other.registered !== undefined);
@@ -304,7 +304,7 @@ void test("Events that a client does not take are dropped at the bound, and its 
     stuck.take(1_000);
     await until(() => stuck.sent.length === 100);
     assert.deepEqual(stuck.sent, other.sent);
-    // After it has caught up, it shares the feed with the other one. So the node has one watch.
+    // Once caught up, the client shares the other's feed, so the node has a single watch.
     await engine.put("a", "last");
     await until(() => stuck.sent.length === 101 && other.sent.length === 101);
     assert.match(await context.backend.client.metrics(), /^etcd_debugging_mvcc_watcher_total 1$/m);
@@ -319,7 +319,7 @@ async function deleteMany(engine: Engine): Promise<number> {
   return keys.length;
 }
 
-void test("A revision that the node sends in parts is sent whole to clients, from a feed and from history", async () => {
+void test("a revision that the node sends in parts reaches clients whole, from a feed or from history", async () => {
   await withServices(undefined, async ({ engine, context, watches }) => {
     const { revision } = await engine.put("x", "");
     const [live, past] = [new Client(context, "a"), new Client(context, "a", { fromRevision: revision + 20_001 })];
@@ -332,7 +332,7 @@ void test("A revision that the node sends in parts is sent whole to clients, fro
   });
 });
 
-/** Puts this many keys with values of 20,000 bytes, only a few at a time. */
+/** Puts `keys` keys with 20,000-byte values, a few at a time. */
 async function putLarge(engine: Engine, keys: number): Promise<void> {
   for (let i = 0; i < keys; i += 100) {
     const some = Array.from({ length: Math.min(100, keys - i) }, (_, j) => `a${String(i + j).padStart(5, "0")}`);
@@ -341,7 +341,7 @@ async function putLarge(engine: Engine, keys: number): Promise<void> {
   }
 }
 
-void test("A revision that is too large for the memory reaches each client whole, even if it is compacted while it is read", async () => {
+void test("a revision too large for memory reaches each client whole, even if compacted while being read", async () => {
   await withServices(
     undefined,
     async ({ engine, context, watches }) => {
@@ -354,7 +354,7 @@ void test("A revision that is too large for the memory reaches each client whole
       const all = [...live, past, inParts];
       await until(() => all.every(({ registered }) => registered !== undefined));
       await engine.delete({ prefix: "a" });
-      // History is smaller than that revision, so these writes remove it.
+      // That revision exceeds the history limit, so these writes compact it.
       for (let i = 0; i < 4; i++) {
         // oxlint-disable-next-line no-await-in-loop -- revisions of their own
         await engine.put("a", `${i}${"v".repeat(200_000)}`);
@@ -375,7 +375,7 @@ void test("A revision that is too large for the memory reaches each client whole
   );
 });
 
-void test("Existing revisions are sent in one response, up to a thousand of them", async () => {
+void test("up to 1,000 historical revisions are sent in one response", async () => {
   await withServices(undefined, async ({ engine, context }) => {
     const { revision } = await engine.put("x", "");
     for (let i = 0; i < 1_200; i++) {
@@ -394,7 +394,7 @@ void test("Existing revisions are sent in one response, up to a thousand of them
   });
 });
 
-void test("A watch that joins a feed during writes gets every event after its registration, and none from before", async () => {
+void test("a watch that joins a feed during writes receives exactly the events after its registration", async () => {
   await withServices(
     undefined,
     async ({ engine, context }) => {
@@ -426,7 +426,7 @@ void test("A watch that joins a feed during writes gets every event after its re
   );
 });
 
-void test("A watch ends if there is no memory for its response, and the others still get theirs", async () => {
+void test("a watch is canceled if its response cannot be allocated, without affecting other watches", async () => {
   class Failing extends Client {
     override onEvents(): void {
       throw new RangeError("Array buffer allocation failed");

@@ -1,6 +1,4 @@
-/**
- * One watch of a stream of the Watch service. It has the client's request, and sends the responses.
- */
+/** A single watch on a Watch service stream. It holds the client's request and sends its responses. */
 import type { KeyInterval } from "../../core/bytes.ts";
 import { EngineError } from "../../errors.ts";
 import { cancelReasonOf, ETCD_ERRORS } from "../etcd-errors.ts";
@@ -20,7 +18,6 @@ import {
 } from "../watch-responses.ts";
 import type { CreateRequest, Creation, WatchStream } from "./watch-stream.ts";
 
-/** One watch of a stream. */
 export class StreamWatch implements WatchReader {
   readonly gathers = true;
   readonly id: string;
@@ -30,13 +27,13 @@ export class StreamWatch implements WatchReader {
   readonly takesParts: boolean;
   readonly #stream: WatchStream;
   readonly #idField: Uint8Array;
-  /** Holds the field with the id, followed by the field that says that more follows. */
+  /** The encoded watch ID field followed by the fragment flag. */
   readonly #idAndMore: Uint8Array | undefined;
   readonly #isDeaf: boolean;
   readonly #watch: FeedMember;
-  /** The long revision that is being counted or sent. */
+  /** The large revision that is being measured or sent. */
   #long: LongRevision | undefined;
-  /** It is true while the watch is in the stream's list of watches to wake. */
+  /** Whether the watch is on the stream's wakeup list. */
   isWaiting = false;
   /**
    * The highest revision that the client associates with this watch. Clients resume from the last
@@ -72,7 +69,7 @@ export class StreamWatch implements WatchReader {
     this.#watch = new FeedMember(stream.context.backend.watches, wanted, this, stream.rights);
   }
 
-  /** Opens the watch. It must be called once. */
+  /** Must be called exactly once. */
   open(): void {
     this.#watch.open();
   }
@@ -84,21 +81,18 @@ export class StreamWatch implements WatchReader {
   close(): void {
     this.#isOpen = false;
     this.#watch.close();
-    // A response that has begun must be completed. Otherwise the whole stream with all its watches
-    // would have to end.
+    // A partially sent response must be completed, or the whole stream and all its watches would
+    // have to fail.
     if (this.#long?.isBeingSent !== true) this.#endLong();
   }
 
-  /**
-   * Must be called when the client was told that the watch is created. Only then may events be
-   * sent.
-   */
+  /** Must be called once the created response has been sent. Events may be sent only after that. */
   onAnswered(): void {
     this.#isAnswered = true;
     this.wake();
   }
 
-  /** Must be called when the client can take something again. */
+  /** Must be called when the stream becomes writable again. */
   wake(): void {
     this.isWaiting = false;
     if (this.#isOpen) this.#watch.wake();
@@ -110,13 +104,13 @@ export class StreamWatch implements WatchReader {
 
   onRegistered(revision: number): void {
     if (this.startRevision === 0) this.covered = revision;
-    // For a watch that begins in the past or the future, the answer has the present revision, and
-    // not the first one of the watch.
+    // For a watch that starts in the past or the future, the response carries the current revision,
+    // not the start revision.
     this.#stream.onCreated(this, this.startRevision === 0 ? revision : this.#stream.context.backend.revision());
   }
 
   take(feed: WatchFeed, at: number, end: number): number {
-    // A watch that wants neither puts nor deletions still has its progress.
+    // A watch that filters out both puts and deletes still makes progress.
     if (this.#isDeaf) return at + 1;
     if (this.#long !== undefined) return this.#count(this.#long, feed.entry(at).watched, at);
     const { barrier } = this.#stream;
@@ -129,14 +123,15 @@ export class StreamWatch implements WatchReader {
     if (batch.revision > barrier) return this.#takeThrough(barrier, feed, at);
     const { next } = batch;
     const behind = feed.isLive || next === feed.head ? undefined : feed.entry(next);
-    // The response has all events up to this revision, so its header may have that revision.
+    // The response includes all events up to the progress revision, so its header may carry that
+    // revision.
     if (behind?.watched.what === "progress" && behind.revision > batch.revision && behind.revision <= barrier)
       this.#send({ ...batch, revision: behind.revision, head: undefined });
     else this.#send(batch);
     return next;
   }
 
-  /** Takes the events up to this revision. The feed must have a later one. */
+  /** Sends the events up to and including this revision. The feed must contain a later one. */
   #takeThrough(revision: number, feed: WatchFeed, at: number): number {
     const parts: PackedEvents[] = [];
     let next = at;
@@ -146,20 +141,19 @@ export class StreamWatch implements WatchReader {
   }
 
   /**
-   * Takes the beginning of a revision, if the rest of it is not there and will not fit into the
-   * memory.
+   * Handles the start of an incomplete revision whose remainder may not fit in memory.
    *
-   * A client that loses its connection continues after the last revision of which it has an event.
-   * If it had only a part of that revision, it would miss the rest. So it is sent the revision as
-   * one response, which is read twice: once for its length, and once for its bytes
-   * (long-revision.ts). A client that has asked for fragments gets marked parts instead.
+   * A reconnecting client resumes after the last revision for which it has seen an event, so if it
+   * had received only part of that revision, it would miss the rest. The revision is therefore sent
+   * as a single response and read twice, once for its size and once for its bytes
+   * (long-revision.ts). A client that requested fragments gets those instead.
    */
   #takeParts(feed: WatchFeed, at: number): number {
     const parts: PackedEvents[] = [];
     let bytes = 0;
     for (let next = at; next < feed.head; next++) {
       const { watched } = feed.entry(next);
-      // History is gone, and with it the rest of the revision.
+      // The rest of the revision was compacted.
       if (watched.what !== "events") return next;
       parts.push(watched);
       bytes += watched.bytes.length;
@@ -177,7 +171,7 @@ export class StreamWatch implements WatchReader {
     return this.#count(this.#long, parts[0]!, at);
   }
 
-  /** Counts a part of a long revision. After the last one, the revision is sent. */
+  /** Adds a part to the size of a large revision, and sends the revision after its last part. */
   #count(long: LongRevision, part: PackedEvents, at: number): number {
     long.count(part);
     if (part.more) return at + 1;
@@ -238,8 +232,8 @@ export class StreamWatch implements WatchReader {
 }
 
 /**
- * Adds up to a tenth to the time, so that watches that began together do not all send at once.
- * Watches of the same keys get the same time, because they share a feed.
+ * Adds up to 10% jitter, so that watches created together do not all send at once. Watches on the
+ * same keys get the same interval, because they share a feed.
  */
 function progressMsOf({ start }: KeyInterval, progressMs: number): number {
   let hash = 0;

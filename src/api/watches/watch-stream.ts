@@ -1,7 +1,7 @@
 /**
- * One stream of the Watch service. New watches are answered in the order of the requests, and each
- * before its first event. Each watch gets whole revisions in order. Events that the client does not
- * read are not kept here. Its watches (client-watch.ts) wait until it reads again.
+ * One stream of the Watch service. Create requests are acknowledged in order, each before the
+ * watch's first event. Each watch receives complete revisions in order. Events are not buffered
+ * here for a slow client: its watches (client-watch.ts) pause until it reads again.
  */
 import { compareBytes } from "../../core/bytes.ts";
 import { withShortBounds } from "../../core/kv/limits.ts";
@@ -18,64 +18,59 @@ import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { WatchRights } from "../../client/watches/judged-watch.ts";
 
 type WireWatchRequest = ProtoMessage<"etcdserverpb.WatchRequest">;
-/** The request that creates a watch. */
 export type CreateRequest = ProtoMessage<"etcdserverpb.WatchCreateRequest">;
 type ResponseInit = MessageInit<"etcdserverpb.WatchResponse">;
 /** The call that a WatchStream serves. */
 export type WatchCall = DuplexStream<WireWatchRequest, ServiceAnswer<"etcdserverpb.WatchResponse">>;
 
-/** The number of watches on one stream. Further ones are refused. */
+/** Maximum number of watches per stream. */
 export const STREAM_WATCHES_MAX = 65_536;
 /**
- * The number of responses that may wait behind a long one, or behind one that is not known yet. A
- * client that makes more requests does not read the answers.
+ * Maximum number of responses queued behind a large or still unresolved one. A client that exceeds
+ * it is not reading its responses.
  */
 const HELD_MAX = 100_000;
-/** How long a client may take to read one piece of a long response. */
+/** Time limit for a client to read one chunk of a large response. */
 const PIECE_TAKEN_MS = 60_000;
-/** The id -1, which belongs to no watch. */
+/** Watch ID -1, which refers to no watch. */
 const NO_WATCH = "ffffffffffffffff";
-/**
- * A stream that needs a leader ends when there was none for this long, which is three election
- * timeouts.
- */
+/** A stream that requires a leader fails after this long without one (three election timeouts). */
 const LEADERLESS_MS = 3_000;
 const LEADER_CHECK_MS = 500;
 
-/** How many answered entries may stay in the queue before they are removed. */
+/** Number of sent entries that may accumulate in the queue before it is trimmed. */
 const ANSWERED_KEPT = 1_024;
 
 const ALL = Uint8Array.of(0);
 
-/** The answer to a request, once it is known, and its watch. */
+/** A request's watch and, once known, its response. */
 export interface Creation {
   readonly watch: StreamWatch | undefined;
   response: ResponseInit | undefined;
 }
 
-/** One stream. */
 export class WatchStream {
   readonly context: ServiceContext;
   readonly rights: WatchRights;
   readonly #call: WatchCall;
   readonly #watches = new Map<string, StreamWatch>();
   /**
-   * The ids of watches that were cancelled because of a compaction or a lost right. Clients then
-   * cancel them too. They count for the bound on watches.
+   * IDs of watches canceled by compaction or a revoked permission, kept until the client cancels
+   * them too. They count against the watch limit.
    */
   readonly #compacted = new Set<string>();
-  /** The created watches and other answers that were not sent yet, in the order of the requests. */
+  /** Unsent responses to creations and other requests, in request order. */
   #unanswered: Creation[] = [];
-  /** How many entries of the list were already answered. */
+  /** Number of leading entries in that queue that have been sent. */
   #answered = 0;
   #nextId = 0;
   /** The progress request in flight: the watches that have not reported yet, and the lowest revision of the others. */
   #progress: { readonly waiting: Set<StreamWatch>; revision: number } | undefined;
-  /** Events above this revision are held back until the progress request is answered. */
+  /** Events above this revision are held back until the progress response has been sent. */
   barrier: number = Number.POSITIVE_INFINITY;
-  /** The watches that have something to send. It is set only while the client takes nothing. */
+  /** Watches with something to send. Set only under backpressure. */
   #waiting: StreamWatch[] | undefined;
-  /** The responses that wait until a long response was sent. */
+  /** Responses held back until a large response has been sent. */
   #held: ServiceAnswer<"etcdserverpb.WatchResponse">[] | undefined;
   #isEnded = false;
   #leaderCheck: Timer | undefined;
@@ -87,7 +82,7 @@ export class WatchStream {
     this.#call = call;
   }
 
-  /** Starts to read requests. */
+  /** Starts reading requests. */
   start(): void {
     const call = this.#call;
     call.onCancel(() => this.#end());
@@ -96,7 +91,7 @@ export class WatchStream {
     call.sendHead();
     call.listen({
       onMessage: (request) => this.#onRequest(request),
-      // A client that ends its half of the stream still gets events.
+      // A client that half-closes the stream still receives events.
       onEnd: (error) => {
         if (error !== undefined) this.#end();
       },
@@ -117,7 +112,7 @@ export class WatchStream {
 
   #onRequest(request: WireWatchRequest): void {
     if (this.#isEnded) return;
-    // All answers wait behind a watch whose rights are not known yet.
+    // Responses queue up behind a watch that is still being authorized.
     if (this.#unanswered.length - this.#answered >= HELD_MAX) return this.fail(etcdError("tooManyRequests"));
     const { create_request: create, cancel_request: cancel, progress_request: progress } = request;
     if (create !== undefined) this.#create(create);
@@ -142,8 +137,7 @@ export class WatchStream {
     this.#unanswered.push(watch.creation);
     watch.open();
     if (this.#progress === undefined) return;
-    // The answer to the request for progress must also be true for this watch, which may begin in
-    // the past.
+    // The pending progress response must also hold for this watch, which may start in the past.
     this.#progress.waiting.add(watch);
     watch.requestProgress();
   }
@@ -155,15 +149,12 @@ export class WatchStream {
     }
   }
 
-  /**
-   * Tells whether an id is in use. After a compaction, the id of a cancelled watch is in use until
-   * the client has cancelled it too.
-   */
+  /** Returns whether an ID is in use. A compacted watch's ID stays in use until the client cancels it too. */
   #isTaken(id: string): boolean {
     return this.#watches.has(id) || this.#compacted.has(id);
   }
 
-  /** Answers a request whose watch was not created. */
+  /** Rejects a create request. */
   #refuse(reason: string): void {
     this.#unanswered.push({ watch: undefined, response: this.#refusal(reason) });
     this.#answer();
@@ -173,24 +164,21 @@ export class WatchStream {
     return { header: this.context.header(), watch_id: NO_WATCH, created: true, canceled: true, cancel_reason: reason };
   }
 
-  /** Says that the watch is registered at this revision, or has ended before. */
+  /** Called when the watch is registered at this revision, or has ended before that. */
   onCreated(watch: StreamWatch, revision: number): void {
     if (watch.creation.response !== undefined) return;
     watch.creation.response = { header: this.context.header(revision), watch_id: watch.id, created: true };
     this.#answer();
   }
 
-  /** Says that the node has refused the watch. The other watches of the stream continue. */
+  /** Called when the node rejects the watch. The stream's other watches continue. */
   onRefused(watch: StreamWatch, reason: string): void {
     watch.creation.response = this.#refusal(reason);
     this.#forget(watch.id);
     this.#answer();
   }
 
-  /**
-   * Sends all answers that are known, in the order of the requests. Then their watches may send
-   * events.
-   */
+  /** Sends the resolved responses in request order, which allows their watches to send events. */
   #answer(): void {
     const unanswered = this.#unanswered;
     for (; this.#answered < unanswered.length; this.#answered++) {
@@ -207,7 +195,8 @@ export class WatchStream {
   #cancel(id: string): void {
     const watch = this.#watches.get(id);
     if (watch === undefined && !this.#compacted.delete(id)) return;
-    // The watch may not be registered yet. Its creation must be answered before its cancellation.
+    // The watch may not be registered yet, but its created response must precede its canceled
+    // response.
     if (watch !== undefined) this.onCreated(watch, this.context.header().revision ?? 0);
     this.#forget(id);
     this.#unanswered.push({ watch: undefined, response: { header: this.context.header(), watch_id: id, canceled: true } });
@@ -222,7 +211,7 @@ export class WatchStream {
     this.#onProgressOf(watch, Number.POSITIVE_INFINITY);
   }
 
-  /** Says that the watch has lost its right. The other watches of the stream continue. */
+  /** Called when the watch loses its permission. The stream's other watches continue. */
   onDenied(watch: StreamWatch, reason: string): void {
     if (watch.creation.response === undefined) return this.onRefused(watch, reason);
     this.#forget(watch.id);
@@ -232,7 +221,7 @@ export class WatchStream {
     this.#answer();
   }
 
-  /** Says that the history that the watch needs is gone. */
+  /** Called when the history that the watch needs has been compacted. */
   onCompacted(watch: StreamWatch, compactRevision: number): void {
     this.#forget(watch.id);
     this.#compacted.add(watch.id);
@@ -263,16 +252,17 @@ export class WatchStream {
   }
 
   /**
-   * Records that a watch has sent all events up to this revision. Returns whether the client has
-   * asked for that.
+   * Records that a watch has sent all events up to this revision. Returns whether a progress
+   * request was waiting for that.
    *
-   * The response has one revision for the whole stream, and the watches report one after another:
+   * The response has one revision for the whole stream, but the watches report one at a time:
    *
    *   1. Watch A reports revision 10, and then sends an event at 11.
    *   2. Watch B reports revision 10.
    *
-   * Now 10 would move A backwards, and 11 is not proven for B. So a second round brings every watch
-   * to exactly 11. The barrier keeps them from overtaking it, however many writes arrive.
+   * Responding with 10 would move A backward, and 11 is not proven for B. A second round therefore
+   * brings every watch to exactly 11, and the barrier keeps them from overtaking it however many
+   * writes arrive.
    */
   #onProgressOf(watch: StreamWatch, revision: number): boolean {
     const progress = this.#progress;
@@ -300,13 +290,12 @@ export class WatchStream {
 
   onProgress(watch: StreamWatch, revision: number): void {
     if (this.#onProgressOf(watch, revision) || !watch.wantsProgress) return;
-    // This member may be behind the one on which the client began the watch.
+    // This member may be behind the one on which the client started the watch.
     if (revision < watch.covered || revision > this.barrier) return;
     watch.covered = revision;
     this.send({ header: this.context.header(revision), watch_id: watch.id });
   }
 
-  /** Sends a response. */
   send(response: ServiceAnswer<"etcdserverpb.WatchResponse">): void {
     if (this.#isEnded) return;
     if (this.#held === undefined) {
@@ -319,8 +308,8 @@ export class WatchStream {
   }
 
   /**
-   * Sends a response that is too large for the memory. `before` has the fields before its events.
-   * Nothing else is sent until this resolves.
+   * Streams a response that is too large to buffer. `before` holds the fields that precede its
+   * events. Nothing else is sent until this resolves.
    */
   async sendLong(before: Uint8Array, revision: LongRevision): Promise<void> {
     this.#waiting ??= [];
@@ -338,9 +327,9 @@ export class WatchStream {
   }
 
   /**
-   * Returns the pieces of a long response. A client that does not read them gets an error. The node
-   * can keep the rest of the revision only for a limited time, and other watches may wait for their
-   * turn.
+   * Yields the chunks of a large response. A client that does not read them in time gets an error,
+   * because the node can retain the revision only for so long, and other watches may be waiting for
+   * the slot.
    */
   async *#piecesOf(before: Uint8Array, revision: LongRevision): AsyncGenerator<Uint8Array, void> {
     yield before;
@@ -354,15 +343,12 @@ export class WatchStream {
     }
   }
 
-  /**
-   * Sends a response in three parts. The last part may be large, and is shared with other
-   * responses.
-   */
+  /** Sends a response in three parts, the last of which may be large and is shared with other responses. */
   sendParts(first: Uint8Array, second: Uint8Array, third: Uint8Array): void {
     if (!this.#isEnded && !this.#call.sendParts(first, second, third)) this.#wait();
   }
 
-  /** Tells whether the client can take something. If not, the watch is woken as soon as it can. */
+  /** Returns whether the stream is writable. If not, the watch is woken once it is. */
   isReady(watch: StreamWatch): boolean {
     if (this.#isEnded) return false;
     if (this.#waiting === undefined) return true;
@@ -380,7 +366,7 @@ export class WatchStream {
     );
   }
 
-  /** Wakes the watches in their order, until the client takes nothing again. */
+  /** Wakes the watches in order, until the stream blocks again. */
   #wake(): void {
     const woken = this.#waiting ?? [];
     this.#waiting = undefined;
@@ -389,7 +375,7 @@ export class WatchStream {
     if (next < woken.length) this.#waiting = woken.slice(next).concat(this.#waiting ?? []);
   }
 
-  /** Sending can change this value during a loop. */
+  /** A getter, because sending can change the value in the middle of a loop. */
   get #isBlocked(): boolean {
     return this.#waiting !== undefined;
   }

@@ -1,13 +1,13 @@
 /**
- * A directory with the certificates of one cluster, for `d-engine certs`:
+ * Manages a cluster's certificate directory for `d-engine certs`:
  *
- *   authority.pem      the certificate and the key of the authority. It stays in this directory
- *   NAME/ca.pem        the authorities that the machine of NAME trusts
- *   NAME/cert.pem      the certificate of NAME
- *   NAME/key.pem       the key of that certificate
+ *   authority.pem      the CA certificate and key; never leaves this directory
+ *   NAME/ca.pem        the CAs that NAME's machine trusts
+ *   NAME/cert.pem      NAME's certificate
+ *   NAME/key.pem       its private key
  *
- * While the authority is replaced, authority.pem holds two. The first one signs, and both are
- * trusted. Each file is replaced as a whole. So a step that was interrupted can be repeated.
+ * During CA rotation, authority.pem holds two CAs: the first signs, and both are trusted. Each file
+ * is replaced atomically, so an interrupted step can be repeated.
  */
 import { randomUUID, X509Certificate } from "node:crypto";
 import { existsSync, readdirSync, readFileSync } from "node:fs";
@@ -23,29 +23,29 @@ export interface Issued {
   readonly hosts: readonly string[];
   readonly expires: Date;
   readonly lifeMs: number;
-  /** Says whether the certificate is in the last third of its life. */
+  /** Whether the certificate is in the last third of its lifetime. */
   readonly isDue: boolean;
 }
 
 const DAY_MS = 86_400_000;
 const AUTHORITY_LIFE_MS: number = 3650 * DAY_MS;
 const AUTHORITY_FILE = "authority.pem";
-/** The use "TLS Web Server Authentication". */
+/** OID of the extended key usage "TLS Web Server Authentication". */
 const SERVER_AUTH = "1.3.6.1.5.5.7.3.1";
 
-/** The certificates in `directory`. Nothing is made before it is needed. */
+/** The certificates in `directory`. Files are created on demand. */
 export class CertificateDirectory {
   readonly #directory: string;
-  /** The first one signs. */
+  /** The first is the signing CA. */
   #authorities: readonly KeyPair[];
 
-  /** Throws ExitError (refused) if the authority cannot be read. */
+  /** Throws ExitError (refused) if the CA cannot be read. */
   constructor(directory: string) {
     this.#directory = directory;
     this.#authorities = readAuthorities(path.join(directory, AUTHORITY_FILE));
   }
 
-  /** Returns the certificates in the order of their names. */
+  /** Returns the certificates, sorted by name. */
   list(): readonly Issued[] {
     if (!existsSync(this.#directory)) return [];
     return readdirSync(this.#directory, { withFileTypes: true })
@@ -59,7 +59,7 @@ export class CertificateDirectory {
     return this.#read(name) !== undefined;
   }
 
-  /** Makes a certificate with a new key. If there is no authority yet, it is made too. */
+  /** Issues a certificate with a new key, first creating the CA if there is none. */
   create(request: Pick<Issued, "name" | "kind" | "hosts">, lifeMs: number): void {
     if (this.#authorities.length === 0) this.#saveAuthorities([makeAuthority()]);
     const key = makeKey();
@@ -67,25 +67,19 @@ export class CertificateDirectory {
     this.#issue({ ...request, lifeMs }, key);
   }
 
-  /**
-   * Makes a new certificate for the same key. So certificate and key fit each other at every
-   * moment of a renewal.
-   */
+  /** Reissues a certificate for the same key, so that the two files match at every point during renewal. */
   renew({ name, kind, hosts }: Pick<Issued, "name" | "kind" | "hosts">, lifeMs: number): void {
     this.#issue({ name, kind, hosts, lifeMs }, readFileSync(path.join(this.#directory, name, "key.pem"), "utf8"));
   }
 
-  /**
-   * The first step of replacing the authority. It adds a second one, which everybody trusts and
-   * which signs nothing yet.
-   */
+  /** CA rotation, step 1: adds a second CA, which is trusted everywhere but signs nothing yet. */
   addAuthority(): void {
     if (this.#authorities.length !== 1) throw refused("there are two authorities already: use or drop one");
     this.#saveAuthorities([...this.#authorities, makeAuthority()]);
     this.#writeTrusted();
   }
 
-  /** The second step. The other authority signs all certificates again. */
+  /** CA rotation, step 2: reissues all certificates with the other CA. */
   useAuthority(): void {
     if (this.#authorities.length !== 2) throw refused("there is no second authority to use: add one first");
     const before = this.#authorities;
@@ -94,7 +88,7 @@ export class CertificateDirectory {
     this.#saveAuthorities(this.#authorities);
   }
 
-  /** The last step. Only the authority that signs is still trusted. */
+  /** CA rotation, step 3: stops trusting all but the signing CA. */
   dropAuthority(): void {
     if (this.#authorities.length !== 2) throw refused("there is one authority, and it is in use");
     this.#saveAuthorities(this.#authorities.slice(0, 1));
@@ -120,7 +114,7 @@ export class CertificateDirectory {
     this.#authorities = authorities;
   }
 
-  /** Replaces the file as a whole. Only its owner can read a key. */
+  /** Replaces the file atomically. Key files are readable only by their owner. */
   #write(name: string, file: string, text: string): void {
     writePem(path.join(this.#directory, name, file), text);
   }
@@ -148,19 +142,19 @@ export class CertificateDirectory {
 
 function makeAuthority(): KeyPair {
   const key = makeKey();
-  // Each authority has its own name, so that nobody confuses the two while one replaces the other.
+  // A unique name keeps the two CAs apart during rotation.
   const name = `d-engine authority ${randomUUID().slice(0, 8)}`;
   return { cert: makeCertificate({ name, kind: "authority", hosts: [], lifeMs: AUTHORITY_LIFE_MS }, key), key };
 }
 
-/** Returns no authorities if there is no such file. */
+/** Returns an empty list if the file does not exist. */
 function readAuthorities(file: string): readonly KeyPair[] {
   if (!existsSync(file)) return [];
   const blocks = readFileSync(file, "utf8").match(/-----BEGIN [^-]+-----[^-]+-----END [^-]+-----\n/g) ?? [];
   return Array.from({ length: blocks.length / 2 }, (_, i) => ({ cert: blocks[2 * i]!, key: blocks[2 * i + 1]! }));
 }
 
-/** Certificates have IPv6 addresses in their full form. This returns the short form. */
+/** Compresses an IPv6 address, which certificates list in full form. */
 function shortHost(host: string): string {
   return host.includes(":") ? new URL(`http://[${host}]`).hostname.slice(1, -1) : host;
 }

@@ -1,7 +1,7 @@
 /**
- * The self-signed certificates of `--auto-tls` and `--peer-auto-tls`. They are kept in the data
- * directory, in the same place as etcd's, and used again. Clients trust such a certificate by its
- * file. Members do not check each other's.
+ * Self-signed certificates for `--auto-tls` and `--peer-auto-tls`. They are stored in the data
+ * directory, at the same path as etcd's, and reused. Clients trust such a certificate by its file.
+ * Members do not verify each other's.
  */
 import { X509Certificate } from "node:crypto";
 import { existsSync, readFileSync } from "node:fs";
@@ -14,26 +14,26 @@ import type { KeyPair } from "./x509.ts";
 
 export interface OwnCertificate {
   readonly use: "client" | "peer";
-  /** The hosts at which the server listens, and those at which it says that others reach it. */
+  /** The server's listen and advertised hosts. */
   readonly hosts: readonly string[];
   readonly lifeMs: number;
 }
 
-/** The name of the directory inside the data directory. */
+/** Name of the subdirectory of the data directory. */
 export const OWN_CERTIFICATES = "fixtures";
-/** The certificate is renewed when this share of its life is left. */
+/** The certificate is renewed when this fraction of its lifetime remains. */
 const DUE_SHARE = 0.25;
 
 /**
- * Returns the paths of the certificate and the key, or PEM text if `dataDir` is undefined and
- * nothing is kept. A missing certificate is made. One that ends soon is renewed with the same key.
+ * Returns the paths of the certificate and key, or PEM text if `dataDir` is undefined and nothing
+ * is stored. Creates a missing certificate, and renews one that expires soon with the same key.
  * Rejects with ExitError (refused) if the files cannot be written.
  */
 export async function ownCertificate({ use, hosts, lifeMs }: OwnCertificate, dataDir: string | undefined): Promise<KeyPair> {
   const directory = path.join(dataDir ?? "", OWN_CERTIFICATES, use);
   const files: KeyPair = { cert: path.join(directory, "cert.pem"), key: path.join(directory, "key.pem") };
   if (dataDir !== undefined && isGood(files)) return files;
-  // The library is loaded only here. A server that already has its certificate does not need it.
+  // Loaded lazily, since a server that already has its certificate does not need the library.
   const { makeCertificate, makeKey } = await import("./x509.ts");
   const key = dataDir !== undefined && existsSync(files.key) ? readFileSync(files.key, "utf8") : makeKey();
   const cert = makeCertificate({ name: "d-engine", kind: "server", hosts: allHosts(hosts), lifeMs }, key);
@@ -49,11 +49,11 @@ function isGood({ cert, key }: KeyPair): boolean {
     const endsMs = Date.parse(validTo);
     return existsSync(key) && endsMs - Date.now() > (endsMs - Date.parse(validFrom)) * DUE_SHARE;
   } catch {
-    return false; // There is no certificate, or only a part of one.
+    return false; // The certificate is missing or truncated.
   }
 }
 
-/** Replaces a wildcard by all addresses of this machine. */
+/** Expands a wildcard to all addresses of this machine. */
 function allHosts(hosts: readonly string[]): readonly string[] {
   const own = machineAddresses();
   const all = [...hosts, ...(hosts.some(isWildcard) ? own : []), hostname(), "localhost", "127.0.0.1", "::1"];

@@ -1,4 +1,4 @@
-/** Writes a certificate or a key to its file. */
+/** Writes certificate and key files. */
 import { randomUUID } from "node:crypto";
 import { renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -6,7 +6,7 @@ import { FileError } from "../../host/file-system.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { EXIT, ExitError } from "../exit.ts";
 
-/** Writes the whole file or nothing. If it holds a key, only its owner can read it. */
+/** Writes the file atomically. If it contains a key, it is readable only by its owner. */
 export function writePem(file: string, text: string): void {
   const partial = `${file}.${randomUUID()}`;
   try {

@@ -1,7 +1,7 @@
 /**
- * Makes certificates: authorities, certificates that an authority signs, and self-signed ones.
- * Node.js makes the keys and signatures and can read certificates, but cannot write them. A
- * library does that. This file is loaded only when a certificate must be made.
+ * Creates CA, CA-signed and self-signed certificates. Node.js generates the keys and signatures and
+ * can parse certificates, but cannot encode them, so a library does that. This module is loaded
+ * only when a certificate is needed.
  */
 import {
   createHash,
@@ -50,8 +50,8 @@ import {
 export interface CertificateRequest {
   readonly name: string;
   /**
-   * An "authority" signs other certificates. A "server" certificate is for listeners, and for
-   * members among themselves. A "client" certificate is only for connecting.
+   * An "authority" (CA) signs other certificates. A "server" certificate is for listeners and peer
+   * connections. A "client" certificate is only for outgoing connections.
    */
   readonly kind: "authority" | "server" | "client";
   /** The host names and IP addresses of a server. */
@@ -69,18 +69,14 @@ export interface KeyPair {
 
 const ECDSA_WITH_SHA256 = "1.2.840.10045.4.3.2";
 const COMMON_NAME = "2.5.4.3";
-/**
- * The certificate is valid from a little before the present, for machines whose clocks are behind.
- */
+/** Certificates are backdated by this much to tolerate clock skew. */
 const EARLIER_MS = 300_000;
 
 export function makeKey(): string {
   return generateKeyPairSync("ec", { namedCurve: "P-256" }).privateKey.export({ type: "pkcs8", format: "pem" }).toString();
 }
 
-/**
- * Returns a certificate for the key, as PEM. `issuer` signs it. Without `issuer` it signs itself.
- */
+/** Returns a PEM certificate for the key, signed by `issuer`, or self-signed if that is omitted. */
 export function makeCertificate(request: CertificateRequest, key: string, issuer?: KeyPair): string {
   const { name, kind, hosts, uris = [], lifeMs } = request;
   const subject = nameOf(name);
@@ -127,9 +123,7 @@ function nameOf(commonName: string): Name {
   return new Name([new RelativeDistinguishedName([new AttributeTypeAndValue({ type: COMMON_NAME, value })])]);
 }
 
-/**
- * Returns the name with the same bytes as in the certificate, because others compare the bytes.
- */
+/** Returns the subject exactly as encoded in the certificate, because verifiers compare it bytewise. */
 function subjectOf(cert: string): Name {
   return AsnConvert.parse(new X509Certificate(cert).raw, Certificate).tbsCertificate.subject;
 }
@@ -138,12 +132,12 @@ function publicKeyOf(key: string): SubjectPublicKeyInfo {
   return AsnConvert.parse(createPublicKey(createPrivateKey(key)).export({ type: "spki", format: "der" }), SubjectPublicKeyInfo);
 }
 
-/** Names the key by its SHA-1, as RFC 5280, 4.2.1.2 says. The hash protects nothing. */
+/** The SHA-1 key identifier of RFC 5280, 4.2.1.2. The hash is not security-relevant. */
 function identifierOf({ subjectPublicKey }: SubjectPublicKeyInfo): ArrayBuffer {
   return arrayBufferOf(createHash("sha1").update(new Uint8Array(subjectPublicKey)).digest());
 }
 
-/** Returns sixteen random bytes. They are a positive number and do not begin with a zero byte. */
+/** Returns 16 random bytes that form a positive integer with no leading zero byte. */
 function serialNumber(): ArrayBuffer {
   const bytes = randomBytes(16);
   bytes[0] = (bytes[0]! & 0x7f) | 0x40;

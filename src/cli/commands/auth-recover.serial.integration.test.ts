@@ -6,7 +6,7 @@ import { EXIT } from "../exit.ts";
 import { askerOf, QUICK_AUTH } from "../test/auth-commands.ts";
 import { temporaryDirectory } from "../test/processes.ts";
 
-/** The command talks to no server. */
+/** The command does not contact a server. */
 const local = askerOf("127.0.0.1:1");
 const leftOver = (directory: string): readonly string[] => readdirSync(directory).filter((name) => name.startsWith("auth-"));
 
@@ -16,7 +16,7 @@ async function lockOut(address: string): Promise<void> {
 }
 
 describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
-  test("the disk of one running member gives root a new password on all members, but not without a majority", async (context) => {
+  test("one running member's data directory can reset the root password cluster-wide, but only with a quorum", async (context) => {
     const servers = await Servers.start(context, "ours", 3, { flags: () => QUICK_AUTH });
     const { addresses, directories } = servers;
     const [member] = servers.programs();
@@ -36,7 +36,7 @@ describe("auth recover", { concurrency: true, timeout: 120_000 }, () => {
     assert.deepEqual(leftOver(directories[0]!), []);
   });
 
-  test("a stopped member makes the change before it says that it is ready, and only once", async (context) => {
+  test("a stopped member applies the reset exactly once, before reporting ready", async (context) => {
     const servers = await Servers.start(context, "ours", 1, { flags: () => QUICK_AUTH });
     const [[address = ""], [directory = ""]] = [servers.addresses, servers.directories];
     await lockOut(address);

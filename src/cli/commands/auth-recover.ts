@@ -1,4 +1,4 @@
-/** `auth recover` gives root a new password, for somebody who can write a member's directory. */
+/** `auth recover` resets the root password, given write access to a member's data directory. */
 import { randomUUID } from "node:crypto";
 import path from "node:path";
 import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";
@@ -15,17 +15,17 @@ const LOOK_MS = 50;
 export const authRecover: ProgramCommand = {
   spec: {
     name: "auth recover",
-    summary: "Gives root a new password without a login. It needs access to the data directory of one member.",
+    summary: "Reset the root password without authenticating. Requires access to one member's data directory.",
     words: [],
     options: [
-      { name: "data-dir", kind: "text", value: "DIRECTORY", help: "The data directory of a member that d-engine serve runs" },
+      { name: "data-dir", kind: "text", value: "DIRECTORY", help: "Data directory of a member run by d-engine serve" },
       ...PASSWORD_OPTIONS,
-      { name: "timeout", kind: "text", value: "TIME", help: "Waits this long for a member that runs. Default: 20s" },
+      { name: "timeout", kind: "text", value: "TIME", help: "Time to wait for a running member. Default: 20s" },
       OUTPUT_OPTION,
     ],
     notes: [
-      "Run it as the user who owns the data, or as the system's root. The user root is added if it is missing, and gets the role root.",
-      "A member that runs makes the change at once, if its cluster has a majority. One that is stopped makes it if you start it within an hour.",
+      "Run as the owner of the data directory or as the superuser. The root user is created if missing and granted the root role.",
+      "A running member applies the change immediately if the cluster has quorum; a stopped one does so if started within an hour.",
     ],
   },
   run: async (line, world) => {
@@ -33,7 +33,7 @@ export const authRecover: ProgramCommand = {
     if (given === undefined) throw usageError("--data-dir is missing");
     const directory = path.resolve(given);
     const timeoutMs = timeoutOf(line, TIMEOUT_MS);
-    // These are loaded only here, so that other commands start faster.
+    // Loaded lazily, so that other commands start faster.
     const [{ foundedMember }, { directoryInUse }, { hashPassword }] = await Promise.all([
       import("../../client/opening/founded-member.ts"),
       import("../../client/opening/directory-in-use.ts"),

@@ -1,4 +1,4 @@
-/** `auth enable`, `auth disable` and `auth status` turn auth on and off, and show it. */
+/** `auth enable`, `auth disable` and `auth status` toggle auth and show its state. */
 import { RpcError } from "../../rpc/index.ts";
 import { printAnswer, type ProgramCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
@@ -10,7 +10,7 @@ const says = (error: unknown, text: string): boolean => RpcError.is(error) && er
 const authEnable = accountsCommand(
   {
     name: "auth enable",
-    summary: "Lets only users make calls from now on. The user root must exist, and gets the role root.",
+    summary: "Enable authentication. The root user must exist, and is granted the root role.",
     words: [],
   },
   async (remote) => {
@@ -31,7 +31,11 @@ const authEnable = accountsCommand(
 );
 
 const authDisable = accountsCommand(
-  { name: "auth disable", summary: "Lets everybody do everything again. Users and roles are kept.", words: [] },
+  {
+    name: "auth disable",
+    summary: "Disable authentication, giving every client full access. Users and roles are kept.",
+    words: [],
+  },
   async (remote) => {
     await remote.call("etcdserverpb.Auth", "AuthDisable", {});
     return { json: { enabled: false }, text: "auth is off" };
@@ -41,7 +45,7 @@ const authDisable = accountsCommand(
 const authStatus: ProgramCommand = {
   spec: {
     name: "auth status",
-    summary: "Shows whether auth is on. Its revision grows with each change of users and roles.",
+    summary: "Show whether authentication is enabled. The auth revision increases with each change to users or roles.",
     words: [],
     options: ASKING_OPTIONS,
   },

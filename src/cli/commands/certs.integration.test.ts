@@ -1,6 +1,6 @@
 /**
- * Tests `d-engine certs`. Its certificates must secure a real cluster, also while they are renewed
- * and while the authority is replaced.
+ * Tests that certificates from `d-engine certs` secure a real cluster, including during renewal and
+ * CA rotation.
  */
 import assert from "node:assert/strict";
 import { readFileSync, statSync, writeFileSync } from "node:fs";
@@ -13,7 +13,7 @@ import { run, type Ran } from "../test/world.ts";
 import { NAMES, SecureCluster } from "../test/secure-cluster.ts";
 
 test(
-  "one command secures a cluster, and its authority can be replaced in three steps without a failed call or a lost leader",
+  "one command secures a cluster, and three steps rotate its CA with no failed call or leader change",
   { timeout: 180_000 },
   async (context) => {
     const directory = temporaryDirectory(context);
@@ -49,7 +49,7 @@ test(
     for (const [i, step] of steps.entries()) {
       const done = await certs("authority", step);
       assert.equal(done.code, EXIT.done, done.stderr);
-      // The members find the files of the first step by themselves. Later they get a signal.
+      // Members detect the first step's files automatically. Later steps use a signal.
       if (i > 0) for (const { child } of cluster.servers.programs()) child.kill("SIGHUP");
       await cluster.renewed(i + 1);
     }
@@ -58,7 +58,7 @@ test(
     assert.ok(written > 3, `${written} writes`);
     assert.equal(await termOf(), term, "the leader has stayed the same");
 
-    // A member that restarts shows only the new certificates, and the others show it theirs.
+    // After a restart, both the member and its peers present only the new certificates.
     const last = cluster.servers.programs()[2]!;
     await cluster.servers.stop(2, "SIGTERM");
     assert.equal(await last.ended, EXIT.done);
@@ -69,7 +69,7 @@ test(
   },
 );
 
-test("the log, the status and a metric show that a certificate expires soon", { timeout: 60_000 }, async (context) => {
+test("the log, the status and a metric report a certificate that is about to expire", { timeout: 60_000 }, async (context) => {
   const directory = temporaryDirectory(context);
   const [cert, key] = [path.join(directory, "cert.pem"), path.join(directory, "key.pem")];
   const own = makeKey();
@@ -89,7 +89,7 @@ test("the log, the status and a metric show that a certificate expires soon", { 
   assert.match(status.stdout, /warning +certificate for clients: it expires within two hours/);
 });
 
-test("certificates are made, listed and renewed, and only their owner can read the keys, which stay the same", async (context) => {
+test("certificates are created, listed and renewed, and keys stay unchanged and readable only by their owner", async (context) => {
   const directory = path.join(temporaryDirectory(context), "certs");
   const certs = (...args: readonly string[]): Promise<Ran> => run(["certs", ...args, "--dir", directory]);
   const file = (name: string): string => path.join(directory, name);

@@ -1,4 +1,4 @@
-/** Tests the certificates of `d-engine certs` with a real etcdctl. */
+/** Tests certificates from `d-engine certs` with a real etcdctl. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import path from "node:path";
@@ -9,7 +9,7 @@ import { NAMES, SecureCluster } from "../test/secure-cluster.ts";
 
 const NO_ETCDCTL = spawnSync("etcdctl", ["version"]).status === 0 ? false : "there is no etcdctl on this machine";
 
-test("etcdctl uses the certificates of a client", { timeout: 120_000, skip: NO_ETCDCTL }, async (context) => {
+test("etcdctl works with a generated client certificate", { timeout: 120_000, skip: NO_ETCDCTL }, async (context) => {
   const directory = temporaryDirectory(context);
   await run(["certs", "create", ...NAMES.map((name) => `${name}=127.0.0.1`), "app", "--dir", path.join(directory, "certs")]);
   const cluster = await SecureCluster.start(context, directory);

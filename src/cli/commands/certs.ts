@@ -1,4 +1,4 @@
-/** `certs` makes an authority, and certificates for members and clients. */
+/** `certs` creates a CA and issues certificates for members and clients. */
 import type { CommandLine } from "../command-line.ts";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
@@ -9,23 +9,23 @@ import { parseAddress } from "../../host/address.ts";
 const DAY_MS = 86_400_000;
 const LIFE_DAYS = 365;
 const DIRECTORY = "certs";
-/** Programs on the same machine reach a member at these hosts. */
+/** Hosts at which local clients reach a member. */
 const LOCAL_HOSTS: readonly string[] = ["localhost", "127.0.0.1", "::1"];
 
 const DIRECTORY_OPTION = {
   name: "dir",
   kind: "text",
   value: "DIR",
-  help: `Keeps the certificates in this directory. Default: ${DIRECTORY}`,
+  help: `Certificate directory. Default: ${DIRECTORY}`,
 } as const;
 const DAYS_OPTION = {
   name: "days",
   kind: "number",
   value: "DAYS",
-  help: `Makes certificates valid for this long. Default: ${LIFE_DAYS}`,
+  help: `Certificate validity period, in days. Default: ${LIFE_DAYS}`,
 } as const;
 
-/** Only these commands load the library that writes certificates. */
+/** Imported lazily, so that only these commands load the X.509 library. */
 async function openDirectory(line: CommandLine): Promise<CertificateDirectory> {
   const { CertificateDirectory: Directory } = await import("../certificates/certificate-directory.ts");
   return new Directory(line.text("dir") ?? DIRECTORY);
@@ -56,13 +56,13 @@ async function show(issued: readonly Issued[], line: CommandLine, world: World):
 const create: ProgramCommand = {
   spec: {
     name: "certs create",
-    summary: "Makes a certificate for each member and client that you name. If there is no authority yet, it makes one.",
+    summary: "Issue a certificate for each named member and client. A certificate authority (CA) is created if none exists.",
     words: [{ name: "who", optional: true, rest: "words" }],
     options: [DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION],
     notes: [
-      "Write NAME=HOST,... for a member or another server, with all hosts and addresses at which it is reached. Write only NAME for a client.",
-      "Copy DIR/NAME to the machine of NAME. It has ca.pem, cert.pem and key.pem, for connections to members and to clients.",
-      "DIR/authority.pem signs certificates. Whoever has it can make a member, so do not copy it to other machines.",
+      "For a member or other server, pass NAME=HOST,... with every host name and address it is reached at. For a client, pass NAME.",
+      "Copy DIR/NAME to NAME's machine. It contains ca.pem, cert.pem and key.pem, for both peer and client connections.",
+      "DIR/authority.pem signs certificates. Anyone who has it can create a member, so do not copy it to other machines.",
     ],
   },
   run: async (line, world) => {
@@ -87,11 +87,11 @@ const create: ProgramCommand = {
 const renew: ProgramCommand = {
   spec: {
     name: "certs renew",
-    summary: "Renews the certificates that are in the last third of their life.",
+    summary: "Renew certificates that are in the last third of their validity period.",
     words: [],
-    options: [{ name: "all", kind: "flag", help: "Renews all certificates" }, DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION],
+    options: [{ name: "all", kind: "flag", help: "Renew all certificates" }, DIRECTORY_OPTION, DAYS_OPTION, OUTPUT_OPTION],
     notes: [
-      "The keys stay the same, so you only need to copy cert.pem. Servers use the new one within seconds, and at once after SIGHUP.",
+      "Keys are unchanged, so only cert.pem needs to be copied. Servers reload it within seconds, or immediately on SIGHUP.",
     ],
   },
   run: async (line, world) => {
@@ -113,14 +113,14 @@ const renew: ProgramCommand = {
 const list: ProgramCommand = {
   spec: {
     name: "certs list",
-    summary: "Shows the certificates, and until when they are valid. If there are none, it ends with code 1.",
+    summary: "List certificates and their expiration dates. Exits with status 1 if there are none.",
     words: [],
     options: [DIRECTORY_OPTION, OUTPUT_OPTION],
   },
   run: async (line, world) => show((await openDirectory(line)).list(), line, world),
 };
 
-/** Tells the user what to do after each step. */
+/** Instructions printed after each step. */
 const NEXT: Readonly<Record<string, string>> = {
   add: "ca.pem trusts the old and the new authority. Copy it to every member and client, then: d-engine certs authority use",
   use: "the new authority has signed all certificates. Copy cert.pem to every member and client, then: d-engine certs authority drop",
@@ -130,10 +130,10 @@ const NEXT: Readonly<Record<string, string>> = {
 const authority: ProgramCommand = {
   spec: {
     name: "certs authority",
-    summary: "Replaces the authority without a stop, in three steps: add, use, drop.",
+    summary: "Rotate the certificate authority without downtime, in three steps: add, use, drop.",
     words: [{ name: "step" }],
     options: [DIRECTORY_OPTION],
-    notes: ["Each step says which files you must copy to all members and clients before you take the next one."],
+    notes: ["Each step prints the files to copy to all members and clients before the next step."],
   },
   run: async (line, world) => {
     const step = line.word("step");
@@ -150,7 +150,7 @@ const authority: ProgramCommand = {
 
 export const certsCommands: readonly ProgramCommand[] = [create, renew, list, authority];
 
-/** Reads "n1=10.0.0.1,db-1.example", or only the name of a client. */
+/** Parses "n1=10.0.0.1,db-1.example", or a bare client name. */
 function requestOf(text: string): Pick<Issued, "name" | "kind" | "hosts"> {
   const [, name, list = ""] = /^([\w][\w.-]{0,63})(?:=(.+))?$/.exec(text) ?? [];
   if (name === undefined) throw usageError(`${JSON.stringify(text)} is neither NAME=HOST,... nor a client's NAME`);
@@ -158,11 +158,11 @@ function requestOf(text: string): Pick<Issued, "name" | "kind" | "hosts"> {
   return { name, kind: "server", hosts: [...new Set([...list.split(",").map((each) => hostOf(each.trim())), ...LOCAL_HOSTS])] };
 }
 
-/** Returns the host of a host name, an address, or a URL as in initial-cluster. */
+/** Extracts the host from a host name, an address, or a URL as in initial-cluster. */
 function hostOf(text: string): string {
   const place = text.replace(/^https?:\/\//, "");
   const host = (parseAddress(place) ?? parseAddress(`${place}:0`) ?? parseAddress(`[${place}]:0`))?.host;
-  // A name may stand for all of its subdomains. The pods of a StatefulSet need that.
+  // Allow wildcard names, which the pods of a StatefulSet need.
   const wildcard = place.startsWith("*.") ? parseAddress(`${place.slice(2)}:0`)?.host : undefined;
   if (host === undefined && wildcard === undefined)
     throw usageError(`${JSON.stringify(text)} is neither a host's name nor an address`);

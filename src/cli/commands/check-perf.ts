@@ -1,4 +1,4 @@
-/** `check perf` writes to a cluster for a while, and says whether it is fast enough. */
+/** `check perf` runs a short write load against a cluster and reports whether it is fast enough. */
 import { encodeText } from "../../host/text.ts";
 import { messageOf } from "../../errors.ts";
 import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";
@@ -10,8 +10,8 @@ import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
 const VALUE_BYTES = 256;
 const BAR = 30;
 /**
- * If the 99th percentile of the writes is above this, the verdict is "slow". For comparison: an
- * election timeout is a second, and a lease is renewed after a third of its time.
+ * A p99 write latency above this is reported as "slow". For comparison, the election timeout is one
+ * second, and a lease is renewed after a third of its TTL.
  */
 const P99_MS_MAX = 100;
 const SAMPLES_MAX = 1_000_000;
@@ -20,15 +20,15 @@ const FAILURE_PAUSE_MS = 50;
 export const checkPerf: ProgramCommand = {
   spec: {
     name: "check perf",
-    summary: "Writes small values for a while, says how fast that was, and deletes them. If it was slow, it ends with code 1.",
+    summary: "Measure write performance with small values, then delete them. Exits with status 1 if the cluster is too slow.",
     words: [],
     options: [
-      { name: "seconds", kind: "number", help: "Writes for this long. Default: 5" },
-      { name: "clients", kind: "number", help: "Makes this many writes at the same time. Default: 50" },
+      { name: "seconds", kind: "number", help: "Duration of the test, in seconds. Default: 5" },
+      { name: "clients", kind: "number", help: "Number of concurrent writes. Default: 50" },
       {
         name: "prefix",
         kind: "text",
-        help: "Writes keys with this prefix, and deletes them at the end. Default: d-engine/check-perf/",
+        help: "Prefix for the test keys, which are deleted afterward. Default: d-engine/check-perf/",
       },
       OUTPUT_OPTION,
       ...REMOTE_OPTIONS,

@@ -6,9 +6,9 @@ import { EXIT, usageError } from "../exit.ts";
 export const compact: ProgramCommand = {
   spec: {
     name: "compact",
-    summary: "Deletes the history before REVISION.",
+    summary: "Discard the history before REVISION.",
     words: [{ name: "revision" }],
-    options: [{ name: "physical", kind: "flag", help: "Waits until the space is free" }, ...ASKING_OPTIONS],
+    options: [{ name: "physical", kind: "flag", help: "Wait until the space has been reclaimed" }, ...ASKING_OPTIONS],
   },
   run: async (line, world) => {
     const word = line.word("revision");

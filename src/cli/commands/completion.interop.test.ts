@@ -1,4 +1,4 @@
-/** Tests the completion scripts in the shells that this machine has. */
+/** Tests the completion scripts in the installed shells. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
@@ -15,7 +15,7 @@ async function script(shell: string): Promise<string> {
   return stdout;
 }
 
-/** Returns the words that the shell offers in the place of the last one. */
+/** Returns the shell's completions for the last word. */
 function offered(source: string, words: readonly string[]): readonly string[] {
   const quoted = words.map((word) => `'${word}'`).join(" ");
   const ask = `COMP_WORDS=(d-engine ${quoted}); COMP_CWORD=${words.length}; _d_engine; printf '%s\\n' "\${COMPREPLY[@]}"`;
@@ -24,7 +24,7 @@ function offered(source: string, words: readonly string[]): readonly string[] {
   return stdout.split("\n").filter((line) => line !== "");
 }
 
-test("bash completes commands, their second words and their options", { skip: missing("bash") }, async () => {
+test("bash completes commands, subcommands and options", { skip: missing("bash") }, async () => {
   const source = await script("bash");
   assert.deepEqual(offered(source, ["pu"]), ["put"]);
   assert.deepEqual(
@@ -54,7 +54,7 @@ test("fish loads its script and completes", { skip: missing("fish") }, async () 
   assert.match(stdout, /^put\t/m);
 });
 
-test("each script knows every command, and other shells are refused", async () => {
+test("each script covers every command, and unsupported shells are rejected", async () => {
   for (const shell of ["bash", "zsh", "fish"]) {
     const source = await script(shell);
     for (const { spec } of commands)

@@ -1,15 +1,12 @@
-/** `completion` prints the script with which a shell completes commands and options. */
+/** `completion` prints a shell completion script for commands and options. */
 import type { ProgramCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
 
-/**
- * `all` is a function because this command is itself one of all commands. It is called when a
- * script is printed.
- */
+/** `all` is a function because the list includes this command. It is evaluated when a script is printed. */
 export const completionOf = (all: () => readonly ProgramCommand[]): ProgramCommand => ({
   spec: {
     name: "completion",
-    summary: "Prints a script that completes commands in your shell: source <(d-engine completion bash).",
+    summary: "Print a shell completion script. Load it with: source <(d-engine completion bash).",
     words: [{ name: "shell" }],
     options: [],
     notes: ["SHELL is bash, zsh or fish."],

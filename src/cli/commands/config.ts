@@ -1,4 +1,4 @@
-/** The `config` commands check and show the settings of `serve`. */
+/** The `config` commands validate and print the settings of `serve`. */
 import type yaml from "yaml";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
 import type { CommandLine } from "../command-line.ts";
@@ -10,11 +10,11 @@ import { serve } from "./serve.ts";
 const options = [...serve.spec.options, OUTPUT_OPTION];
 
 /**
- * Reads the settings as `serve` does. Throws the error with which `serve` would end, and prints
- * the remarks that `serve` would log.
+ * Reads the settings as `serve` does: throws the error that `serve` would exit with, and prints the
+ * notices that it would log.
  */
 async function read(line: CommandLine, world: World): Promise<Config> {
-  // This is loaded only here, so that other commands start faster.
+  // Loaded lazily, so that other commands start faster.
   const { readConfig } = await import("../config/read-config.ts");
   const { config, remarks } = await readConfig(line, world, false);
   for (const { text } of remarks) world.say(text);
@@ -22,8 +22,8 @@ async function read(line: CommandLine, world: World): Promise<Config> {
 }
 
 /**
- * Returns the value as a configuration file has it. For a duration, a bare number in a file would
- * mean nanoseconds, as for etcd. So the unit is added.
+ * Formats a value for a configuration file. Durations get a unit because, as in etcd, a bare number
+ * in a file means nanoseconds.
  */
 function fileValue({ kind }: Setting, { value }: Given): SettingValue {
   return kind === "duration" ? `${String(value)}ms` : value;
@@ -39,8 +39,7 @@ function fileLine(setting: Setting, given: Given, stringify: typeof yaml.stringi
 export const configPrint: ProgramCommand = {
   spec: {
     name: "config print",
-    summary:
-      "Shows the settings that serve would use, and where each comes from. You can save the answer as a configuration file.",
+    summary: "Print the effective settings for serve and the source of each. The output can be saved as a configuration file.",
     words: [],
     options,
   },
@@ -63,7 +62,7 @@ export const configPrint: ProgramCommand = {
 };
 
 export const configCheck: ProgramCommand = {
-  spec: { name: "config check", summary: "Says whether serve would accept these settings.", words: [], options },
+  spec: { name: "config check", summary: "Validate the settings for serve.", words: [], options },
   run: async (line, world) => {
     await read(line, world);
     await world.print("ok\n");

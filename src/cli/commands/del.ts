@@ -8,14 +8,14 @@ import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
 export const del: ProgramCommand = {
   spec: {
     name: "del",
-    summary: "Deletes keys and says how many. If there were none, it ends with code 1.",
+    summary: "Delete keys and print the number deleted. Exits with status 1 if no key matched.",
     words: [
       { name: "key", optional: true },
       { name: "end", optional: true },
     ],
     options: [
       ...RANGE_OPTIONS,
-      { name: "prev-kv", kind: "flag", help: "Shows the pairs that it deletes" },
+      { name: "prev-kv", kind: "flag", help: "Print the deleted key-value pairs" },
       OUTPUT_OPTION,
       ...REMOTE_OPTIONS,
     ],

@@ -1,4 +1,4 @@
-/** `dev` runs a cluster on this machine, for trying things out. */
+/** `dev` runs a throwaway local cluster for experimenting. */
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
@@ -12,7 +12,7 @@ import type { Engine } from "../../index.ts";
 import type { Server } from "../../server/index.ts";
 
 const NODES_MAX = 7;
-/** The port that clients use by default, so that they need no --endpoints. */
+/** The default client port, so that clients need no --endpoints. */
 const DEFAULT_PORT = 2379;
 const PORT_MAX = 65_535;
 
@@ -22,25 +22,22 @@ interface DevNode {
   running: { readonly engine: Engine; readonly server: Server } | undefined;
 }
 
-/**
- * `all` is a function because this command is itself one of all commands. It is called when
- * somebody types a line.
- */
+/** `all` is a function because the list includes this command. It is evaluated when the prompt starts. */
 export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => ({
   spec: {
     name: "dev",
-    summary: "Runs a whole cluster in this process, with a prompt for commands. Its data is deleted on exit.",
+    summary: "Run a cluster in this process, with an interactive prompt. Its data is deleted on exit.",
     words: [],
     options: [
-      { name: "nodes", kind: "number", help: "Runs this many members. Default: 3" },
+      { name: "nodes", kind: "number", help: "Number of members. Default: 3" },
       {
         name: "port",
         kind: "number",
-        help: `The first port to listen on, or 0 for random ports. Default: ${DEFAULT_PORT}, or random ports if one is in use`,
+        help: `First port to listen on, or 0 for random ports. Default: ${DEFAULT_PORT}, or random ports if one is in use`,
       },
     ],
     notes: [
-      "Each member takes two consecutive ports on 127.0.0.1, for clients and for peers: n1 has 2379 and 2380, n2 has 2381 and 2382.",
+      "Each member uses two consecutive ports on 127.0.0.1, for clients and peers: 2379 and 2380 for n1, 2381 and 2382 for n2.",
       "The prompt takes the commands of this program, and also nodes, stop NAME, start NAME and exit. Ctrl-D exits too.",
     ],
   },
@@ -48,7 +45,7 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
     const count = line.number("nodes") ?? 3;
     if (count < 1 || count > NODES_MAX) throw usageError(`--nodes must be from 1 to ${NODES_MAX}`);
     const ports = await choosePorts(line.number("port"), 2 * count, world);
-    // These are loaded only here, so that other commands start faster.
+    // Loaded lazily, so that other commands start faster.
     const [{ Engine }, { serve: startServer }] = await Promise.all([import("../../index.ts"), import("../../server/index.ts")]);
     const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-dev-"));
     const names = Array.from({ length: count }, (_, i) => `n${i + 1}`);
@@ -74,8 +71,8 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
       await running?.engine.close();
     };
     try {
-      // Waits for all members, even if one fails. Otherwise the failure could stop the others
-      // while they are still starting.
+      // Wait for all members even if one fails, so that cleanup does not race with those still
+      // starting.
       const started = await Promise.allSettled(nodes.map(start));
       for (const each of started) if (each.status === "rejected") throw each.reason;
       await nodes[0]?.running?.engine.waitReady({ signal: world.signal });
@@ -96,7 +93,7 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
   },
 });
 
-/** Returns `count` free ports: consecutive ones from `first`, or else from the default port if possible. */
+/** Returns `count` free ports: consecutive from `first`, or else from the default port if possible. */
 async function choosePorts(first: number | undefined, count: number, world: World): Promise<readonly number[]> {
   if (first === 0) return freePorts(count);
   const firstMax = PORT_MAX - count + 1;
@@ -130,7 +127,7 @@ async function prompt(dev: Dev, world: World): Promise<void> {
   });
   const end = (): void => lines.close();
   world.signal.addEventListener("abort", end, { once: true });
-  // On a terminal, Ctrl-C ends the command that runs. If none runs, it ends the prompt.
+  // On a terminal, Ctrl-C interrupts the running command, or exits the prompt if there is none.
   let running: AbortController | undefined;
   lines.on("SIGINT", () => (running === undefined ? lines.close() : running.abort()));
   // Ctrl-D also ends the command that runs. The end of piped input does not, because its lines are still to run.

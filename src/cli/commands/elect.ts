@@ -1,4 +1,4 @@
-/** `elect` campaigns in an election, or shows its leaders. */
+/** `elect` campaigns in an election or observes its leaders. */
 import { encodeText } from "../../host/text.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
@@ -8,7 +8,7 @@ import { jsonBytes, shown } from "../output.ts";
 import { pause } from "../pause.ts";
 import { REMOTE_OPTIONS, withRemote, type Remote } from "../remote.ts";
 
-/** If the stream is lost, or ends with its token, another one is tried for this long. */
+/** How long to keep reconnecting after the stream is lost or its token expires. */
 const RESUME_MS = 30_000;
 const RETRY_MS = 200;
 
@@ -16,10 +16,10 @@ export const elect: ProgramCommand = {
   spec: {
     name: "elect",
     summary:
-      "Waits until it wins ELECTION, says so, and leads until a signal. The others see VALUE. With --listen it only shows who leads.",
+      "Campaign in ELECTION and lead until interrupted. Reports when elected, and publishes VALUE to observers. With --listen, only observe the election.",
     words: [{ name: "election" }, { name: "value", optional: true }],
     options: [
-      { name: "listen", short: "l", kind: "flag", help: "Shows the leader, and each new one" },
+      { name: "listen", short: "l", kind: "flag", help: "Print the current leader and each leader change" },
       TTL_OPTION,
       OUTPUT_OPTION,
       ...REMOTE_OPTIONS,
@@ -45,18 +45,18 @@ async function observe(remote: Remote, election: string, json: boolean, world: W
   const { signal } = world;
   const name = encodeText(election);
   let shownRevision = 0;
-  /** The time at which the last working stream was lost. */
+  /** When the last working stream was lost. */
   let lostAt: number | undefined;
   while (!signal.aborted) {
     let isServed = false;
     try {
-      // An etcd gives no reason when it refuses the stream. It gives one for this call.
+      // etcd gives no reason when it rejects the stream, but does for this call.
       await remote.call("v3electionpb.Election", "Leader", { name }).catch((error: unknown) => {
         if (!RpcError.is(error) || !error.message.endsWith("election: no leader")) throw error;
       });
       isServed = true;
       for await (const { kv } of remote.stream("v3electionpb.Election", "Observe", { name }, { signal })) {
-        // A new stream begins with the leader that was shown last.
+        // A new stream may repeat the last leader that was printed.
         if (kv === undefined || kv.mod_revision === shownRevision) continue;
         shownRevision = kv.mod_revision;
         const leader = { key: jsonBytes(kv.key), value: jsonBytes(kv.value) };

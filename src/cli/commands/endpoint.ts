@@ -1,4 +1,4 @@
-/** The `endpoint` commands ask each server by itself, for example for its health. */
+/** The `endpoint` commands query each server individually, for example for its health. */
 import { encodeText } from "../../host/text.ts";
 import { ASKING_OPTIONS, remoteOf, splitEndpoints, type Remote } from "../remote.ts";
 import { isDenied, isTokenRefused } from "../../api/refused-logins.ts";
@@ -12,18 +12,15 @@ interface Asked<T> {
   readonly endpoint: string;
   readonly answer?: T;
   readonly error?: string;
-  /** The exit code for the error, or "done" if there was none. */
+  /** The exit status for the error, or "done" if there was none. */
   readonly code: ExitCode;
   readonly tookMs: number;
 }
 
-/**
- * Returns "done" if all endpoints have answered, and otherwise the code of the first one that has
- * not.
- */
+/** Returns "done" if all endpoints responded, and otherwise the status of the first failure. */
 const worst = (found: readonly Asked<unknown>[]): ExitCode => found.find(({ code }) => code !== EXIT.done)?.code ?? EXIT.done;
 
-/** Makes a call to each endpoint separately. With --cluster it calls every member. */
+/** Calls each endpoint separately or, with --cluster, every member. */
 export async function atEach<T>(
   line: CommandLine,
   world: World,
@@ -61,11 +58,15 @@ export async function atEach<T>(
   );
 }
 
-const CLUSTER_OPTION = { name: "cluster", kind: "flag", help: "Asks all members, not only those in --endpoints" } as const;
+const CLUSTER_OPTION = {
+  name: "cluster",
+  kind: "flag",
+  help: "Query all cluster members, not only those in --endpoints",
+} as const;
 export const endpointStatus: ProgramCommand = {
   spec: {
     name: "endpoint status",
-    summary: "Shows the state of each server.",
+    summary: "Show the status of each endpoint.",
     words: [],
     options: [CLUSTER_OPTION, ...ASKING_OPTIONS],
   },
@@ -135,8 +136,8 @@ export function statusJson({
 const HEALTH_KEY = encodeText("health");
 
 /**
- * Reads a key, which needs a majority. If the user may not read it, a linearizable list of the
- * members does the same.
+ * Checks for quorum with a linearizable read, falling back to a linearizable member list if the
+ * user may not read the key.
  */
 async function askMajority(remote: Remote): Promise<void> {
   try {
@@ -151,7 +152,7 @@ async function askMajority(remote: Remote): Promise<void> {
 export const endpointHealth: ProgramCommand = {
   spec: {
     name: "endpoint health",
-    summary: "Asks each server to read a key with the consent of a majority. If one cannot, it ends with code 1.",
+    summary: "Check each endpoint with a linearizable read. Exits with status 1 if any check fails.",
     words: [],
     options: [CLUSTER_OPTION, ...ASKING_OPTIONS],
   },
@@ -175,14 +176,14 @@ export const endpointHealth: ProgramCommand = {
 export const endpointHashKv: ProgramCommand = {
   spec: {
     name: "endpoint hashkv",
-    summary: "Shows a hash of each server's data. If two differ at the same revision, a member has other data than the rest.",
+    summary: "Print a hash of each endpoint's data. Different hashes at the same revision mean that a member has diverged.",
     words: [],
     options: [
       {
         name: "rev",
         kind: "number",
         value: "REVISION",
-        help: "Hashes the data as they were at this revision. Default: the newest of each server",
+        help: "Revision at which to hash the data. Default: the latest on each endpoint",
       },
       CLUSTER_OPTION,
       ...ASKING_OPTIONS,

@@ -13,26 +13,26 @@ const TARGETS = ["key", "version", "create", "modify", "value"];
 export const get: ProgramCommand = {
   spec: {
     name: "get",
-    summary: "Shows keys and values. If there are none, it ends with code 1.",
+    summary: "Get a key or a range of keys. Exits with status 1 if no key matches.",
     words: [
       { name: "key", optional: true },
       { name: "end", optional: true },
     ],
     options: [
       ...RANGE_OPTIONS,
-      { name: "limit", kind: "number", help: "Shows at most this many. Standard error says if there are more" },
-      { name: "sort-by", kind: "text", choices: TARGETS, help: "Sorts by this. Default: key" },
-      { name: "order", kind: "text", choices: ["ascend", "descend"], help: "Sorts in this direction. Default: ascend" },
-      { name: "keys-only", kind: "flag", help: "Shows the keys without their values" },
-      { name: "count-only", kind: "flag", help: "Shows only how many keys there are" },
-      { name: "print-value-only", kind: "flag", help: "Shows only the values, one on each line" },
-      { name: "raw", kind: "flag", help: "Writes only the bytes of the value, without an end of line. For one KEY" },
-      { name: "rev", kind: "number", value: "REVISION", help: "Shows the data as they were at this revision" },
+      { name: "limit", kind: "number", help: "Maximum number of results. Truncation is reported on standard error" },
+      { name: "sort-by", kind: "text", choices: TARGETS, help: "Field to sort by. Default: key" },
+      { name: "order", kind: "text", choices: ["ascend", "descend"], help: "Sort order. Default: ascend" },
+      { name: "keys-only", kind: "flag", help: "Print only the keys" },
+      { name: "count-only", kind: "flag", help: "Print only the number of keys" },
+      { name: "print-value-only", kind: "flag", help: "Print only the values, one per line" },
+      { name: "raw", kind: "flag", help: "Write the raw bytes of the value, with no trailing newline. Requires a single KEY" },
+      { name: "rev", kind: "number", value: "REVISION", help: "Revision to read at" },
       {
         name: "consistency",
         kind: "text",
         choices: ["l", "s", "linearizable", "eventual"],
-        help: "l and linearizable ask a majority; s and eventual do not. Default: linearizable",
+        help: "Read consistency: l and linearizable require a quorum; s and eventual do not. Default: linearizable",
       },
       OUTPUT_OPTION,
       ...REMOTE_OPTIONS,
@@ -44,8 +44,7 @@ export const get: ProgramCommand = {
     const isOne = line.optionalWord("end") === undefined && !["prefix", "from-key", "all"].some((name) => line.flag(name));
     if (line.flag("raw") && (!isOne || json || line.flag("count-only") || line.flag("keys-only")))
       throw usageError("--raw shows the value of one KEY, and nothing else");
-    // Text can be printed page by page while it arrives. Sorting, counting and JSON need the whole
-    // answer at once.
+    // Text output can be streamed page by page. Sorting, counting and JSON need the whole response.
     const isPaged = !json && !isOne && !line.flag("count-only") && request.sort_order === undefined && request.limit === 0;
     return withRemote(line, world, async (remote) => {
       if (isPaged) {

@@ -11,7 +11,7 @@ import { askerOf } from "../test/auth-commands.ts";
 
 const APP = `${APP_LOGIN.username}:${APP_LOGIN.password}`;
 
-test("history shows each version of a key with its author, to those who may read the key", async (context) => {
+test("history shows each version of a key and its author to users who may read the key", async (context) => {
   const { address, engine } = await startServedWithUsers(context, { prefix: "app/" });
   const [app, root] = [askerOf(address, APP), askerOf(address, "root:right")];
   await app.fails("history app/k", EXIT.no, /^$/);
@@ -41,7 +41,7 @@ test("history shows each version of a key with its author, to those who may read
   await root.says("history other", /value\n3 +put +root +v\n$/);
 });
 
-test("history reads many and large versions in pages, and misses none", async (context) => {
+test("history paginates many large versions without skipping any", async (context) => {
   const { address, engine } = await startServedWithUsers(context, { prefix: "app/" });
   const values = Array.from({ length: 2_500 }, (_, at) => String(at).repeat(at % 500 === 0 ? 100_000 : 1));
   await Promise.all(values.map((value) => engine.put("app/k", value)));
@@ -56,7 +56,7 @@ test("history reads many and large versions in pages, and misses none", async (c
   assert.deepEqual(await valuesOf("--order descend"), values.slice(-100).toReversed());
 });
 
-test("history shows the version that a key has after a restore, before anything is written", async (context) => {
+test("history shows a key's version right after a restore, before any write", async (context) => {
   const { engine } = await startServed(context, {}, { thread: "inline" });
   await engine.put("k", "saved");
   const dataDir = mkdtempSync(path.join(tmpdir(), "d-engine-"));

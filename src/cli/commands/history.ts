@@ -1,4 +1,4 @@
-/** `history` shows the versions of a key, and who has written them. */
+/** `history` shows the versions of a key and their authors. */
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import { encodeText } from "../../host/text.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
@@ -10,28 +10,27 @@ import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
 type Version = ProtoMessage<"d_engine.remote.Version">;
 
 const LIMIT = 100;
-/** The place in this list is the number on the wire. */
+/** The index in this list is the wire value. */
 const KINDS = ["put", "delete", "expiry", "revocation"];
 
 export const history: ProgramCommand = {
   spec: {
     name: "history",
-    summary:
-      "Shows the versions of KEY that history still holds, and who has written each. If there are none, it ends with code 1.",
+    summary: "Show the retained versions of KEY and the author of each. Exits with status 1 if there are none.",
     words: [{ name: "key" }],
     options: [
-      { name: "limit", kind: "number", help: `Shows at most this many. 0 means all. Default: ${LIMIT}` },
+      { name: "limit", kind: "number", help: `Maximum number of versions, or 0 for all. Default: ${LIMIT}` },
       {
         name: "order",
         kind: "text",
         choices: ["descend", "ascend"],
-        help: "Begins with the newest or the oldest. Default: descend",
+        help: "Sort order: newest first (descend) or oldest first (ascend). Default: descend",
       },
       ...ASKING_OPTIONS,
     ],
     notes: [
-      "The kind is put, delete, expiry (its time was over) or revocation (its lease was revoked). The author is - if no user has written it:",
-      "auth was off, or the application that embeds the engine did. Old authors are forgotten. An etcd does not have this command.",
+      "The kind is put, delete, expiry (TTL elapsed) or revocation (lease revoked). The author is - if no user made the change: auth",
+      "was disabled, or the embedding application made it. Authors of old revisions are discarded. etcd does not support this command.",
     ],
   },
   run: (line, world) => {
@@ -66,7 +65,7 @@ export const history: ProgramCommand = {
   },
 };
 
-/** Quotes a text that has several lines. Otherwise a value could pose as a version of somebody else. */
+/** Quotes multi-line text, so that a value cannot forge a row attributed to another user. */
 const oneLine = (text: string): string => (/[\n\r]/.test(text) ? JSON.stringify(text) : text);
 
 async function readVersions(

@@ -1,4 +1,4 @@
-/** All commands, in the order of the help. */
+/** All commands, in help order. */
 import type { ProgramCommand } from "../command.ts";
 import { authCommands } from "./auth.ts";
 import { authRecover } from "./auth-recover.ts";

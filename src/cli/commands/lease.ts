@@ -11,10 +11,10 @@ import { leaseId } from "./put.ts";
 export const leaseGrant: ProgramCommand = {
   spec: {
     name: "lease grant",
-    summary: "Makes a lease that ends after SECONDS if nobody renews it, and prints its ID.",
+    summary: "Grant a lease with a TTL of SECONDS and print its ID.",
     words: [{ name: "seconds" }],
     options: [
-      { name: "id", kind: "text", value: "ID", help: "Gives the lease this ID, 1 to 16 hex digits. Default: a random one" },
+      { name: "id", kind: "text", value: "ID", help: "Lease ID, 1 to 16 hex digits. Default: a random ID" },
       ...ASKING_OPTIONS,
     ],
   },
@@ -38,7 +38,7 @@ export const leaseGrant: ProgramCommand = {
 export const leaseRevoke: ProgramCommand = {
   spec: {
     name: "lease revoke",
-    summary: "Ends a lease and deletes its keys. If there is no such lease, it ends with code 1.",
+    summary: "Revoke a lease and delete its keys. Exits with status 1 if the lease does not exist.",
     words: [{ name: "id" }],
     options: ASKING_OPTIONS,
   },
@@ -62,9 +62,9 @@ export const leaseRevoke: ProgramCommand = {
 export const leaseTimeToLive: ProgramCommand = {
   spec: {
     name: "lease timetolive",
-    summary: "Shows how much time a lease has left. If there is no such lease, it ends with code 1.",
+    summary: "Show the remaining TTL of a lease. Exits with status 1 if the lease does not exist.",
     words: [{ name: "id" }],
-    options: [{ name: "keys", kind: "flag", help: "Also shows the keys of the lease" }, ...ASKING_OPTIONS],
+    options: [{ name: "keys", kind: "flag", help: "Also list the keys attached to the lease" }, ...ASKING_OPTIONS],
   },
   run: async (line, world) => {
     return withRemote(line, world, async (remote) => {
@@ -89,7 +89,7 @@ export const leaseTimeToLive: ProgramCommand = {
 };
 
 export const leaseList: ProgramCommand = {
-  spec: { name: "lease list", summary: "Shows the IDs of all leases.", words: [], options: ASKING_OPTIONS },
+  spec: { name: "lease list", summary: "List the IDs of all leases.", words: [], options: ASKING_OPTIONS },
   run: async (line, world) => {
     return withRemote(line, world, async (remote) => {
       const { leases } = await remote.call("etcdserverpb.Lease", "LeaseLeases", {});
@@ -103,9 +103,9 @@ export const leaseList: ProgramCommand = {
 export const leaseKeepAlive: ProgramCommand = {
   spec: {
     name: "lease keep-alive",
-    summary: "Renews a lease until a signal. When the lease is gone, it ends with code 1.",
+    summary: "Keep a lease alive until interrupted. Exits with status 1 if the lease expires or is revoked.",
     words: [{ name: "id" }],
-    options: [{ name: "once", kind: "flag", help: "Renews the lease only once" }, ...ASKING_OPTIONS],
+    options: [{ name: "once", kind: "flag", help: "Renew the lease once and exit" }, ...ASKING_OPTIONS],
   },
   run: async (line, world) => {
     const id = leaseId(line.word("id"));

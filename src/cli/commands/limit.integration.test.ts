@@ -9,7 +9,7 @@ import { askerOf } from "../test/auth-commands.ts";
 const KV = "etcdserverpb.KV";
 const TOO_MANY = "8 etcdserver: too many requests";
 
-test("limit sets, shows and removes limits, and status shows them to those who may see them", async (context) => {
+test("limit sets, lists and removes limits, and status shows them to authorized users", async (context) => {
   const { address } = await startServedWithUsers(context, { prefix: "app/" });
   const [app, root] = [askerOf(address, "app:right"), askerOf(address, "root:right")];
   await root.says("limit list", "");
@@ -35,13 +35,13 @@ test("limit sets, shows and removes limits, and status shows them to those who m
   await app.says("put app/b v", "revision 3\n");
 });
 
-test("the clients of etcd are refused with RESOURCE_EXHAUSTED, but not their deletions and renewals", async (context) => {
+test("etcd clients are rejected with RESOURCE_EXHAUSTED, except for deletes and lease renewals", async (context) => {
   const { address, client, engine } = await startServedWithUsers(context, { prefix: "app/" });
   const as = { headers: ["token", await logIn(client, APP_LOGIN.username, APP_LOGIN.password)] };
   const key = bytes("app/a");
   const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 }, as);
   await engine.auth.setLimits({ user: "app" }, { operationsPerSecondMax: 1, watchesMax: 1 });
-  // One batch of reads uses up the operations of a minute, so the test does not depend on its speed.
+  // One read batch consumes a minute's worth of operations, so the test is not timing-dependent.
   await engine.as("app").getMany(Array.from({ length: 60 }, () => key));
   const refused = [
     client.call(KV, "Put", { key }, as),
@@ -78,7 +78,7 @@ test("the clients of etcd are refused with RESOURCE_EXHAUSTED, but not their del
   }
 });
 
-test("the limits of a prefix hold while auth is off", async (context) => {
+test("prefix limits apply while auth is disabled", async (context) => {
   const { client, engine } = await startServed(context, {}, { thread: "inline" });
   await engine.auth.setLimits({ prefix: "a" }, { operationsPerSecondMax: 1 });
   const puts = ["a1", "a2", "b"].map((key) => outcomeOf(client.call(KV, "Put", { key: bytes(key) })));

@@ -1,4 +1,4 @@
-/** The limits of users and prefixes. etcd has no calls for them, so these commands speak the protocol of connect(). */
+/** Commands for user and prefix limits. etcd has no RPCs for them, so they use the connect() protocol. */
 import { unpackAnswer, type RemoteAnswer } from "../../api/remote/protocol.ts";
 import type { MessageInit } from "../../api/schema/messages.ts";
 import type { LimitsOf, LimitStatus, UsageLimits } from "../../client/auth.ts";
@@ -23,18 +23,18 @@ import { accountsCommand, nameOf } from "./role.ts";
 const SUBJECT_WORDS: readonly WordSpec[] = [{ name: "kind" }, { name: "name" }];
 /** In the order of LIMIT_NAMES. */
 const LIMIT_OPTIONS: readonly OptionSpec[] = [
-  { name: "bytes", kind: "number", value: "N", help: "Allows this many bytes of keys and values" },
-  { name: "keys", kind: "number", value: "N", help: "Allows this many keys" },
-  { name: "watches", kind: "number", value: "N", help: "Allows this many watches on each member" },
-  { name: "operations", kind: "number", value: "N", help: "Allows this many operations per second on each member" },
+  { name: "bytes", kind: "number", value: "N", help: "Maximum total size of keys and values, in bytes" },
+  { name: "keys", kind: "number", value: "N", help: "Maximum number of keys" },
+  { name: "watches", kind: "number", value: "N", help: "Maximum number of watches per member" },
+  { name: "operations", kind: "number", value: "N", help: "Maximum operations per second per member" },
   { name: "leases", kind: "number", value: "N", help: "Allows a user this many leases (default: 250000)" },
   { name: "sessions", kind: "number", value: "N", help: "Allows a user this many sessions of connect() (default: 1024)" },
   { name: "scans", kind: "number", value: "N", help: "Allows a user this many open scans on each member (default: 2500)" },
 ];
-/** A member answers by the time limit of the call. Its answer may take this much longer to arrive. */
+/** Extra time for the response to arrive. The member itself responds within the call's timeout. */
 const GRACE_MS = 500;
 
-/** Sends one request on a stream of its own, and resolves with the answer. */
+/** Sends one request on a dedicated stream and resolves to the response. */
 async function ask<K extends RemoteAnswer["kind"]>(
   { remote, world }: { readonly remote: Remote; readonly world: World },
   request: MessageInit<"d_engine.remote.Request">,
@@ -60,7 +60,7 @@ async function ask<K extends RemoteAnswer["kind"]>(
   );
 }
 
-/** Resolves with the limits that the user may see, as the member that answers knows them now. */
+/** Resolves to the limits visible to the user, as currently known to the serving member. */
 export async function readLimits(remote: Remote, world: World): Promise<readonly LimitStatus[]> {
   const { inspection } = await ask({ remote, world }, { inspect: true }, "inspect");
   return limitStatusesOf(inspection.limits);
@@ -87,7 +87,7 @@ function describe(of: LimitsOf): string {
   return `prefix ${shownOnTerminal(typeof of.prefix === "string" ? of.prefix : shown(of.prefix))}`;
 }
 
-/** Returns for each user and prefix its name, and a text about its limits and their use. */
+/** Returns a row for each user or prefix: its name, and its limits and usage. */
 export function limitRows(statuses: readonly LimitStatus[]): string[][] {
   return statuses.map(({ of, limits, used }) => {
     const { bytesMax, keysMax, watchesMax, operationsPerSecondMax: rate, leasesMax, sessionsMax, scansMax } = limits;
@@ -114,7 +114,7 @@ export function limitsJson(statuses: readonly LimitStatus[]): unknown {
 const limitSet = accountsCommand(
   {
     name: "limit set",
-    summary: "Replaces all limits of a user or a prefix. KIND is user or prefix.",
+    summary: "Replace all limits on a user or prefix. KIND is user or prefix.",
     words: SUBJECT_WORDS,
     options: LIMIT_OPTIONS,
     notes: ["What you leave out has its default, or no limit. A user counts all keys that it may write."],
@@ -132,7 +132,7 @@ const limitSet = accountsCommand(
 );
 
 const limitDelete = accountsCommand(
-  { name: "limit delete", summary: "Removes all limits of a user or a prefix. KIND is user or prefix.", words: SUBJECT_WORDS },
+  { name: "limit delete", summary: "Remove all limits on a user or prefix. KIND is user or prefix.", words: SUBJECT_WORDS },
   async (remote, line, world) => {
     const of = subjectOf(line);
     await setLimits(remote, world, of, {});
@@ -143,14 +143,14 @@ const limitDelete = accountsCommand(
 const limitList: ProgramCommand = {
   spec: {
     name: "limit list",
-    summary: "Shows the limits of users and prefixes, and their use. A user without the role root sees its own.",
+    summary: "List the limits and usage of users and prefixes. Users without the root role see only their own.",
     words: [],
     options: ASKING_OPTIONS,
-    notes: ["Watches and operations are those of the member that answers."],
+    notes: ["Watch and operation counts are those of the responding member."],
   },
   run: (line, world) =>
     withRemote(line, world, async (remote) => {
-      // This call is linearizable, so the member then knows all limits that were set before.
+      // A linearizable call, so that the member has applied all earlier limit changes.
       await remote.call("etcdserverpb.Auth", "AuthStatus", {});
       const limits = await readLimits(remote, world);
       await printAnswer(line, world, limitsJson(limits), table(limitRows(limits)));

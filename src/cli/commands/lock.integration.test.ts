@@ -1,6 +1,6 @@
 /**
- * Tests locks and elections that processes hold. A process that loses its lock must also end the
- * command that it runs.
+ * Tests locks and elections held by processes. A process that loses its lock must also terminate
+ * its child command.
  */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -13,7 +13,7 @@ import { run, type Ran } from "../test/world.ts";
 const at = (address: string, ...args: readonly string[]): Promise<Ran> => run([...args, "--endpoints", address]);
 
 test(
-  "a command gets the key and the token of the lock, and the program ends with the command's exit code",
+  "the command receives the lock's key and fencing token, and the CLI exits with the command's status",
   { timeout: 60_000 },
   async (context) => {
     const { address } = await startServer(context);
@@ -38,7 +38,7 @@ test(
 );
 
 test(
-  "one process holds a lock, the others wait in order, and a signal to the holder gives it to the next",
+  "one process holds the lock, the others queue in order, and signaling the holder passes it to the next",
   { timeout: 60_000 },
   async (context) => {
     const { address } = await startServer(context);
@@ -61,7 +61,7 @@ test(
   },
 );
 
-test("a signal ends the command, and the program ends with the command's exit code", { timeout: 60_000 }, async (context) => {
+test("a signal terminates the command, and the CLI exits with the command's status", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);
   const program = new Program(context, [
     "lock",
@@ -79,7 +79,7 @@ test("a signal ends the command, and the program ends with the command's exit co
 });
 
 test(
-  "if a lock cannot be renewed, its command gets a signal, and is killed before another process can hold the lock",
+  "if a lock cannot be renewed, its command is signaled and then killed before another process can acquire it",
   { timeout: 60_000 },
   async (context) => {
     const { address, program: server } = await startServer(context);
@@ -100,7 +100,7 @@ test(
   },
 );
 
-test("a lock survives a server that restarts within the time to live", { timeout: 60_000 }, async (context) => {
+test("a lock survives a server restart within its TTL", { timeout: 60_000 }, async (context) => {
   const { address, directory, program: server } = await startServer(context);
   const holder = new Program(context, ["lock", "--ttl", "20", "--endpoints", address, "n"]);
   await holder.said(/^n\//);
@@ -117,7 +117,7 @@ test("a lock survives a server that restarts within the time to live", { timeout
 });
 
 test(
-  "the winner of an election prints its key and leads until it gets a signal, and listeners see each leader",
+  "an election winner prints its key and leads until signaled, and observers see each leader",
   { timeout: 60_000 },
   async (context) => {
     const { address } = await startServer(context);

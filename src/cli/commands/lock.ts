@@ -1,4 +1,4 @@
-/** `lock` holds a lock, and may run a command meanwhile. */
+/** `lock` holds a lock, optionally while running a command. */
 import { encodeText } from "../../host/text.ts";
 import { spawn } from "node:child_process";
 import { constants } from "node:os";
@@ -12,12 +12,12 @@ export const lock: ProgramCommand = {
   spec: {
     name: "lock",
     summary:
-      "Waits for a lock, runs COMMAND while it holds the lock, and ends with the code of COMMAND. Without COMMAND it holds the lock until a signal.",
+      "Acquire a lock and run COMMAND while holding it. Exits with the status of COMMAND. Without COMMAND, hold the lock until interrupted.",
     words: [{ name: "name" }, { name: "command", optional: true, rest: "command" }],
     options: [TTL_OPTION, OUTPUT_OPTION, ...REMOTE_OPTIONS],
     notes: [
-      "The environment of the command has D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN. If the lock is lost, the command gets SIGTERM, a tenth of --ttl",
-      "before others can take the lock. When they can, it gets SIGKILL. Then d-engine ends with code 4.",
+      "COMMAND runs with D_ENGINE_LOCK_KEY and D_ENGINE_LOCK_TOKEN set. If the lock is lost, COMMAND receives SIGTERM a tenth of --ttl",
+      "before another client can acquire the lock, and SIGKILL as soon as one can. d-engine then exits with status 4.",
     ],
   },
   run: async (line, world) => {
@@ -54,7 +54,7 @@ export const lock: ProgramCommand = {
   },
 };
 
-/** Runs the command while the lock is held. Resolves with the exit code of the command. */
+/** Runs the command while the lock is held, and resolves to its exit status. */
 async function runHeld(
   command: readonly string[],
   variables: Readonly<Record<string, string>>,

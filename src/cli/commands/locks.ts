@@ -1,4 +1,4 @@
-/** `locks` shows who holds locks, and who waits for them. */
+/** `locks` lists lock holders and waiters. */
 import { NO_ID } from "../../api/schema/messages.ts";
 import { isLockKey } from "../../client/recipes/locks/candidates.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
@@ -9,7 +9,7 @@ import { prefixRangeEnd } from "../key-range.ts";
 import { shown, table, type KeyValueMessage } from "../output.ts";
 import { pages } from "../range-pages.ts";
 
-/** The list looks at no more than this many keys. */
+/** Maximum number of keys scanned. */
 const LOCK_KEYS_MAX = 100_000;
 
 async function* keysOf(answers: ReturnType<typeof pages>): AsyncGenerator<KeyValueMessage> {
@@ -20,7 +20,7 @@ export const locks: ProgramCommand = {
   spec: {
     name: "locks",
     summary:
-      "Shows who holds each lock or leads each election, and how many wait. It looks for keys NAME/LEASE that belong to that lease.",
+      "List locks and elections with their holder or leader and number of waiters. Looks for NAME/LEASE keys attached to that lease.",
     words: [{ name: "prefix", optional: true }],
     options: ASKING_OPTIONS,
   },

@@ -9,7 +9,7 @@ import { EXIT } from "../exit.ts";
 import { temporaryDirectory } from "../test/processes.ts";
 import { run, type Ran } from "../test/world.ts";
 
-test("the program changes members, and says what counts and why something is refused", { timeout: 60_000 }, async (context) => {
+test("the CLI changes membership, reports the result and explains rejections", { timeout: 60_000 }, async (context) => {
   const peers = await freeAddresses(["a", "b"]);
   const directory = temporaryDirectory(context);
   const open = (name: string, more: Partial<EngineOptions> = {}): Promise<Engine> =>
@@ -33,7 +33,7 @@ test("the program changes members, and says what counts and why something is ref
   assert.equal((await fetch(`http://${address}/readyz`)).status, 200, "a learner that has caught up is ready");
   await says(["member", "remove", a.memberId], /is the only voter/, EXIT.refused);
   await says(["member", "promote", "nobody"], /"nobody" is neither .* the members are a, b/, EXIT.usage);
-  // These names are also valid hex ids.
+  // These names are also valid hex IDs.
   await says(["member", "promote", "b"], / b +voter/);
   await says(["member", "lead", b.memberId], / b +voter/);
   await says(["status"], /leader +b /);

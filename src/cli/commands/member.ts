@@ -1,4 +1,4 @@
-/** The `member` commands show and change the members of a cluster. */
+/** The `member` commands show and change cluster membership. */
 import { isDenied } from "../../api/refused-logins.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
 import { ASKING_OPTIONS, remoteOf, type Remote } from "../remote.ts";
@@ -10,10 +10,10 @@ import { table } from "../output.ts";
 import { pause } from "../pause.ts";
 
 type Member = ProtoMessage<"etcdserverpb.Member">;
-/** The numbers of an action and of an alarm in etcd's API. */
+/** Alarm action and alarm type values in etcd's API. */
 const DEACTIVATE = 2;
 const CORRUPT = 2;
-export const MEMBER_NOTE = "A member is given by its name or its id.";
+export const MEMBER_NOTE = "Specify a member by name or ID.";
 
 /**
  * Resolves a member's id or name. A word that could be either is a name if a member has that name,
@@ -76,14 +76,14 @@ async function listMembers(remote: Remote, line: CommandLine, world: World): Pro
   await showMembers(members, line, world, status?.featureLevels === undefined ? undefined : status.unreachableMembers);
 }
 
-/** If the server is lost, another one is looked for during this time. */
+/** How long to keep reconnecting after the server is lost. */
 const RESUME_MS = 30_000;
 const RETRY_MS = 200;
 
-/** Shows the members now and after each change, until a signal. */
+/** Prints the members now and after each change, until interrupted. */
 async function followMembers(remote: Remote, line: CommandLine, world: World): Promise<void> {
   const { signal } = world;
-  /** When the server was lost. Undefined before the first answer, and while a server answers. */
+  /** When the server was lost. Undefined before the first response and while connected. */
   let lostAt: number | undefined;
   let hasShown = false;
   while (!signal.aborted) {
@@ -124,7 +124,7 @@ const memberCommand = (
   },
 });
 
-/** Makes a change that etcd does not have. */
+/** Makes a membership change that etcd's API does not offer. */
 async function changeMember(
   remote: Remote,
   change: string,
@@ -140,8 +140,8 @@ async function changeMember(
 }
 
 /**
- * Uses etcd's call only with a real etcd, because it does not tell why it refuses. The members are
- * listed first, because the server may be the member that goes.
+ * Uses etcd's RPC only against a real etcd, because it gives no reason for a rejection. Lists the
+ * members first, since the server may be the member being removed.
  */
 async function removeMember(remote: Remote, id: string): Promise<{ readonly members: readonly Member[] }> {
   const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: true });
@@ -160,7 +160,10 @@ export const memberCommands: readonly ProgramCommand[] = [
       name: "member list",
       summary: "Shows the members, and marks those that the server cannot reach.",
       words: [],
-      options: [{ name: "watch", kind: "flag", help: "Shows them again after each change, until a signal" }, ...ASKING_OPTIONS],
+      options: [
+        { name: "watch", kind: "flag", help: "Print the list again after each change, until interrupted" },
+        ...ASKING_OPTIONS,
+      ],
     },
     run: async (line, world) => {
       const remote = remoteOf(line, world);
@@ -176,44 +179,46 @@ export const memberCommands: readonly ProgramCommand[] = [
   memberCommand(
     {
       name: "member add",
-      summary: "Adds a member. The other members will reach it at URL.",
+      summary: "Add a member to the cluster. URL is its peer URL.",
       words: [{ name: "url" }],
-      options: [{ name: "learner", kind: "flag", help: "Adds a learner, which does not vote" }],
+      options: [{ name: "learner", kind: "flag", help: "Add the member as a non-voting learner" }],
       notes: [
-        "Then start the member: d-engine serve --listen-peer-urls URL --join URL-OF-ANOTHER. The first one that joins from URL becomes the member.",
+        "Then start it: d-engine serve --listen-peer-urls URL --join URL-OF-ANOTHER. The first node to join from URL becomes the member.",
       ],
     },
     (remote, line) =>
       remote.call("etcdserverpb.Cluster", "MemberAdd", { peerURLs: [line.word("url")], isLearner: line.flag("learner") }),
   ),
-  memberCommand({ name: "member remove", summary: "Removes a member.", words: [{ name: "member" }] }, async (remote, line) =>
-    removeMember(remote, await memberId(remote, line.word("member"))),
+  memberCommand(
+    { name: "member remove", summary: "Remove a member from the cluster.", words: [{ name: "member" }] },
+    async (remote, line) => removeMember(remote, await memberId(remote, line.word("member"))),
   ),
-  memberCommand({ name: "member demote", summary: "Makes a voter a learner.", words: [{ name: "member" }] }, (remote, line) =>
+  memberCommand({ name: "member demote", summary: "Demote a voter to a learner.", words: [{ name: "member" }] }, (remote, line) =>
     changeMember(remote, "demote", line.word("member")),
   ),
   memberCommand(
     {
       name: "member replace",
-      summary: "Removes a member, and gives its vote to the learner BY.",
+      summary: "Remove a member and promote the learner BY in its place.",
       words: [{ name: "member" }, { name: "by" }],
     },
     (remote, line) => changeMember(remote, "replace", line.word("member"), line.word("by")),
   ),
-  memberCommand({ name: "member lead", summary: "Makes a voter the leader.", words: [{ name: "member" }] }, (remote, line) =>
-    changeMember(remote, "moveLeader", line.word("member")),
+  memberCommand(
+    { name: "member lead", summary: "Transfer leadership to a voter.", words: [{ name: "member" }] },
+    (remote, line) => changeMember(remote, "moveLeader", line.word("member")),
   ),
   memberCommand(
-    { name: "member promote", summary: "Makes a learner a voter.", words: [{ name: "member" }] },
+    { name: "member promote", summary: "Promote a learner to a voter.", words: [{ name: "member" }] },
     async (remote, line) =>
       remote.call("etcdserverpb.Cluster", "MemberPromote", { ID: await memberId(remote, line.word("member")) }),
   ),
   memberCommand(
     {
       name: "member repair",
-      summary: "Lets a member with wrong data (alarm CORRUPT) fetch everything from the leader, and waits for it.",
+      summary: "Resynchronize a diverged member (CORRUPT alarm) from the leader and wait for completion.",
       words: [{ name: "member" }],
-      notes: ["If it takes longer than --timeout, the member goes on. Run the command again to wait for it."],
+      notes: ["The repair continues after --timeout elapses. Run the command again to keep waiting."],
     },
     async (remote, line) => {
       await remote.call("etcdserverpb.Maintenance", "Alarm", {
@@ -227,7 +232,7 @@ export const memberCommands: readonly ProgramCommand[] = [
   memberCommand(
     {
       name: "member update",
-      summary: "Changes the URL at which the other members reach a member.",
+      summary: "Update the peer URL of a member.",
       words: [{ name: "member" }, { name: "url" }],
     },
     async (remote, line) =>

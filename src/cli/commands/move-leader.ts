@@ -1,4 +1,4 @@
-/** `move-leader` makes another voter the leader. */
+/** `move-leader` transfers leadership to another voter. */
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { atEach } from "./endpoint.ts";
 import { MEMBER_NOTE, memberId } from "./member.ts";
@@ -8,14 +8,14 @@ import { EXIT } from "../exit.ts";
 export const moveLeader: ProgramCommand = {
   spec: {
     name: "move-leader",
-    summary: "Makes a voter the leader.",
+    summary: "Transfer leadership to a voter.",
     words: [{ name: "member" }],
     options: ASKING_OPTIONS,
     notes: [MEMBER_NOTE],
   },
   run: async (line, world) => {
     const target = await withRemote(line, world, (remote) => memberId(remote, line.word("member")));
-    // Only the leader can hand over its leadership, so the command looks for it.
+    // Only the leader can transfer leadership, so find it first.
     const found = await atEach(line, world, async (remote) => {
       const status = await remote.call("etcdserverpb.Maintenance", "Status", {});
       return status.leader === status.header?.member_id;

@@ -8,13 +8,13 @@ import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
 export const put: ProgramCommand = {
   spec: {
     name: "put",
-    summary: "Sets a key. If VALUE is missing or -, the value is read from standard input.",
+    summary: "Set the value of a key. If VALUE is omitted or -, it is read from standard input.",
     words: [{ name: "key" }, { name: "value", optional: true }],
     options: [
-      { name: "lease", kind: "text", value: "ID", help: "Deletes the key when this lease ends" },
-      { name: "prev-kv", kind: "flag", help: "Also shows the pair as it was before" },
-      { name: "ignore-value", kind: "flag", help: "Keeps the value that the key has" },
-      { name: "ignore-lease", kind: "flag", help: "Keeps the lease that the key has" },
+      { name: "lease", kind: "text", value: "ID", help: "Attach the key to this lease, so that it is deleted with the lease" },
+      { name: "prev-kv", kind: "flag", help: "Also print the previous key-value pair" },
+      { name: "ignore-value", kind: "flag", help: "Keep the key's current value" },
+      { name: "ignore-lease", kind: "flag", help: "Keep the key's current lease" },
       OUTPUT_OPTION,
       ...REMOTE_OPTIONS,
     ],

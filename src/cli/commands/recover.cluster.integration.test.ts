@@ -1,4 +1,7 @@
-/** Tests with real servers that a cluster can go on from one disk if the others are lost. */
+/**
+ * Tests disaster recovery with real servers: a cluster is rebuilt from one disk after the others
+ * are lost.
+ */
 import assert from "node:assert/strict";
 import { renameSync, rmSync } from "node:fs";
 import path from "node:path";
@@ -14,7 +17,7 @@ const NAMES = ["n1", "n2", "n3"] as const;
 const isReady = /ready to serve client requests/;
 const base64 = (text: string): string => Buffer.from(text).toString("base64");
 
-/** Puts a key, and returns its revision. Returns undefined if the server does not confirm it. */
+/** Puts a key and returns the revision, or undefined if the write is not acknowledged. */
 async function put(client: string, key: string, value: string): Promise<number | undefined> {
   try {
     const body = JSON.stringify({ key: base64(key), value: base64(value) });
@@ -27,7 +30,7 @@ async function put(client: string, key: string, value: string): Promise<number |
 }
 
 test(
-  "two of three members lose their disks under load: the third becomes a new cluster with all it had, which others join",
+  "after two of three disks are lost under load, the survivor forms a new cluster with all its data, and others join",
   { timeout: 240_000 },
   async (context) => {
     const directory = temporaryDirectory(context);
@@ -55,7 +58,7 @@ test(
         const key = `w/${writer}/${i % 50}`;
         const at = await put(clients[2]!, key, String(i));
         if (at !== undefined) acknowledged.set(key, String(i));
-        // A write without an answer may be on the disk, so its key is left alone from then on.
+        // An unacknowledged write may still be on disk, so stop using its key.
         else return void acknowledged.delete(key);
         revision = Math.max(revision, at);
       }
@@ -92,7 +95,7 @@ test(
     assert.equal(recovered.code, EXIT.done, recovered.stderr);
     assert.match(recovered.stderr, /These voters are not here: n1, n2\./);
 
-    // The settings of the survivor need no change.
+    // The survivor's configuration needs no change.
     const survivor = start(2, list);
     await survivor.said(isReady);
     const { stdout } = await run(["get", "w/", "--prefix", "--output", "json", "--endpoints", clients[2]!]);

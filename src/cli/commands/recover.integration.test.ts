@@ -1,4 +1,4 @@
-/** Tests the question of `d-engine recover`, and its command line. */
+/** Tests the confirmation prompt and command line of `d-engine recover`. */
 import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
 import path from "node:path";
@@ -8,7 +8,7 @@ import { EXIT } from "../exit.ts";
 import { temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/world.ts";
 
-test("a new cluster is made only if the person at the terminal says yes", async (context) => {
+test("a new cluster is created only if the operator confirms at the terminal", async (context) => {
   const directory = path.join(temporaryDirectory(context), "data");
   const engine = await Engine.open({ dataDir: directory, name: "n1", thread: "inline" });
   await engine.put("a", "1");
@@ -29,7 +29,7 @@ test("a new cluster is made only if the person at the terminal says yes", async 
   assert.ok(hasRecovered());
 });
 
-test("a command line that does not say what to do changes nothing", async (context) => {
+test("an incomplete command line changes nothing", async (context) => {
   const directory = temporaryDirectory(context);
   for (const [args, message] of [
     [[directory], /--from-survivor is missing, or --inspect/],

@@ -1,4 +1,4 @@
-/** `recover` begins a new cluster with the disk of one member, when the majority is lost. */
+/** `recover` starts a new cluster from one member's disk, for disaster recovery after quorum loss. */
 import { createInterface } from "node:readline";
 import type { SurvivorReport, SurvivorsCompared } from "../../client/opening/recover.ts";
 import { OUTPUT_OPTION, printAnswer, type ProgramCommand, type World } from "../command.ts";
@@ -8,41 +8,45 @@ import { table } from "../output.ts";
 export const recover: ProgramCommand = {
   spec: {
     name: "recover",
-    summary: "Makes a new cluster of one from the data of a member, if the majority of its cluster is lost for good.",
+    summary: "Create a single-member cluster from a surviving member's data after permanent quorum loss.",
     words: [{ name: "directory", optional: true, rest: "words" }],
     options: [
-      { name: "inspect", kind: "flag", help: "Shows what the data directories in DIRECTORY... hold, and which one is the best" },
+      {
+        name: "inspect",
+        kind: "flag",
+        help: "Report the contents of the data directories DIRECTORY... and the best one to recover from",
+      },
       {
         name: "from-survivor",
         kind: "text",
         value: "DIRECTORY",
-        help: "Makes the new cluster from this data directory, after a question",
+        help: "Create the new cluster from this data directory, after confirmation",
       },
       {
         name: "data-dir",
         kind: "text",
         value: "DIRECTORY",
-        help: "Makes the new member in this directory. Default: in the old place. The old files are kept there, in before-ID",
+        help: "Data directory for the new member. Default: in place, with the old files kept in before-ID",
       },
-      { name: "yes", kind: "flag", help: "Asks no question" },
+      { name: "yes", kind: "flag", help: "Skip the confirmation prompt" },
       OUTPUT_OPTION,
     ],
     notes: [
-      "First look at the disk of each member that is left, learners included: d-engine recover --inspect DIRECTORY...",
-      "Then make the new cluster from the best one, start it, and let new members join it with --join.",
-      "The new cluster has another id, so that the lost members can never come back to it. Its revision is higher by 1000000000.",
+      "First inspect the disk of every surviving member, including learners: d-engine recover --inspect DIRECTORY...",
+      "Then create the new cluster from the best one, start it, and add members with --join.",
+      "The new cluster has a different ID, so the lost members can never rejoin it. Its revision is bumped by 1000000000.",
     ],
   },
   run: async (line, world) => {
     const from = line.text("from-survivor");
     const { signal } = world;
-    // This is loaded only here, so that other commands start faster.
+    // Loaded lazily, so that other commands start faster.
     const { compareSurvivors, inspectSurvivor, recoverIf } = await import("../../client/opening/recover.ts");
     if (line.flag("inspect")) {
       const directories = [...(from === undefined ? [] : [from]), ...line.rest];
       if (directories.length === 0) throw usageError("DIRECTORY is missing");
       const survivors: SurvivorReport[] = [];
-      // One after the other, because each needs as much memory as a member.
+      // Sequentially, because each inspection needs as much memory as a member.
       for (const directory of directories) survivors.push(await inspectSurvivor(directory, signal));
       const compared = compareSurvivors(survivors);
       await printAnswer(line, world, asJson(survivors, compared), asText(survivors, compared));
@@ -69,7 +73,7 @@ export const recover: ProgramCommand = {
   },
 };
 
-/** Only "yes" is a yes. The end of the input and a signal are a no. */
+/** Only "yes" confirms. End of input or a signal counts as no. */
 async function isConfirmed({ stdin, signal, say }: World): Promise<boolean> {
   say("Make a new cluster from it? Its old members can never come back to the new one. Type yes:");
   const lines = createInterface({ input: stdin, signal });

@@ -8,7 +8,7 @@ import { keyRangeOf, prefixRangeEnd, RANGE_OPTIONS, type KeyRangeFields } from "
 import { jsonBytes, shown } from "../output.ts";
 import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
 
-/** The place in this list is etcd's number. */
+/** The index in this list is etcd's wire value. */
 const ACCESSES = ["read", "write", "readwrite"];
 const ZERO = Uint8Array.of(0);
 const RANGE_WORDS: readonly WordSpec[] = [
@@ -16,7 +16,7 @@ const RANGE_WORDS: readonly WordSpec[] = [
   { name: "end", optional: true },
 ];
 
-/** Returns what to add to etcd's text of a refusal, where that text alone does not help. */
+/** Returns a hint for those etcd error messages that are not helpful on their own. */
 function remedyOf(command: string, message: string): string | undefined {
   if (message.endsWith("invalid auth management"))
     return command === "role grant-permission"
@@ -29,7 +29,7 @@ function remedyOf(command: string, message: string): string | undefined {
   return undefined;
 }
 
-/** Makes a command that changes users or roles, and says in one line what it has done. */
+/** Creates a command that changes users or roles and prints a one-line confirmation. */
 export const accountsCommand = (
   spec: Omit<CommandSpec, "options"> & Partial<Pick<CommandSpec, "options">>,
   change: (remote: Remote, line: CommandLine, world: World) => Promise<{ readonly json: unknown; readonly text: string }>,
@@ -47,13 +47,13 @@ export const accountsCommand = (
     }),
 });
 
-/** Returns the word that names a user or a role. Throws ExitError (usage) if it is empty. */
+/** Returns the user or role name argument. Throws ExitError (usage) if it is empty. */
 export function nameOf(line: CommandLine, word: string): string {
   if (line.word(word) === "") throw usageError(`${word.toUpperCase()} is empty`);
   return line.word(word);
 }
 
-/** Ends the command with code 1 if the server does not know `what`, such as "user alice". */
+/** Exits with status 1 if the server does not know `what`, such as "user alice". */
 export async function orNo<T>(answer: Promise<T>, what: string): Promise<T> {
   try {
     return await answer;
@@ -64,7 +64,7 @@ export async function orNo<T>(answer: Promise<T>, what: string): Promise<T> {
 
 export const lines = (texts: readonly string[]): string => texts.map((text) => `${text}\n`).join("");
 
-/** Describes the keys of a permission. The JSON has the form of a `Target` of the engine. */
+/** Describes a permission's key range. The JSON has the shape of the engine's `Target`. */
 function describeKeys({ key, range_end: end }: KeyRangeFields): { readonly json: unknown; readonly text: string } {
   if (end.length === 0) return { json: jsonBytes(key), text: `the key ${shown(key)}` };
   const isOpen = equalBytes(end, ZERO);
@@ -74,13 +74,13 @@ function describeKeys({ key, range_end: end }: KeyRangeFields): { readonly json:
   return { json: { start: jsonBytes(key), end: jsonBytes(end) }, text: `the keys from ${shown(key)} to before ${shown(end)}` };
 }
 
-/** Resolves with a role as JSON, and with a line for each of its permissions. */
+/** Fetches a role, as JSON and as one line per permission. */
 export async function readRole(
   remote: Remote,
   role: string,
 ): Promise<{ readonly json: { readonly role: string; readonly permissions: unknown }; readonly permissions: readonly string[] }> {
   const { perm } = await orNo(remote.call("etcdserverpb.Auth", "RoleGet", { role }), `role ${role}`).catch((error: unknown) => {
-    // A user can have the role root although nobody has added it.
+    // A user can have the root role even if that role was never added.
     if (role !== "root" || !(error instanceof ExitError)) throw error;
     return { perm: [{ permType: ACCESSES.indexOf("readwrite"), key: ZERO, range_end: ZERO }] };
   });
@@ -92,7 +92,7 @@ export async function readRole(
 }
 
 const roleAdd = accountsCommand(
-  { name: "role add", summary: "Adds a role without any permission.", words: [{ name: "role" }] },
+  { name: "role add", summary: "Add a role with no permissions.", words: [{ name: "role" }] },
   async (remote, line) => {
     const role = nameOf(line, "role");
     await remote.call("etcdserverpb.Auth", "RoleAdd", { name: role });
@@ -103,7 +103,7 @@ const roleAdd = accountsCommand(
 const roleDelete = accountsCommand(
   {
     name: "role delete",
-    summary: "Deletes a role, and takes it from all users. If there is none, it ends with code 1.",
+    summary: "Delete a role and revoke it from all users. Exits with status 1 if the role does not exist.",
     words: [{ name: "role" }],
   },
   async (remote, line) => {
@@ -116,7 +116,7 @@ const roleDelete = accountsCommand(
 const roleGet: ProgramCommand = {
   spec: {
     name: "role get",
-    summary: "Shows the permissions of a role. If there is no such role, it ends with code 1.",
+    summary: "Show the permissions of a role. Exits with status 1 if the role does not exist.",
     words: [{ name: "role" }],
     options: ASKING_OPTIONS,
   },
@@ -129,7 +129,7 @@ const roleGet: ProgramCommand = {
 };
 
 const roleList: ProgramCommand = {
-  spec: { name: "role list", summary: "Shows the names of all roles.", words: [], options: ASKING_OPTIONS },
+  spec: { name: "role list", summary: "List all roles.", words: [], options: ASKING_OPTIONS },
   run: (line, world) =>
     withRemote(line, world, async (remote) => {
       const { roles } = await remote.call("etcdserverpb.Auth", "RoleList", {});
@@ -141,10 +141,10 @@ const roleList: ProgramCommand = {
 const roleGrantPermission = accountsCommand(
   {
     name: "role grant-permission",
-    summary: "Lets a role read or write KEY, or the keys from KEY to before END. ACCESS is read, write or readwrite.",
+    summary: "Grant a role access to KEY or to the range [KEY, END). ACCESS is read, write or readwrite.",
     words: [{ name: "role" }, { name: "access" }, ...RANGE_WORDS],
     options: RANGE_OPTIONS,
-    notes: ["If the role has a permission for exactly these keys already, ACCESS replaces what it had."],
+    notes: ["If the role already has a permission for exactly this range, ACCESS replaces it."],
   },
   async (remote, line) => {
     const role = nameOf(line, "role");
@@ -162,7 +162,7 @@ const roleGrantPermission = accountsCommand(
 const roleRevokePermission = accountsCommand(
   {
     name: "role revoke-permission",
-    summary: "Takes a permission from a role. Name its keys as you did when you granted it.",
+    summary: "Revoke a permission from a role. Specify the keys as they were granted.",
     words: [{ name: "role" }, ...RANGE_WORDS],
     options: RANGE_OPTIONS,
   },

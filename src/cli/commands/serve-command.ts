@@ -1,9 +1,9 @@
-/** The command `serve` without the code of the server, which its callers load in their own ways. */
+/** Defines the `serve` command without importing the server, which each caller loads in its own way. */
 import type { ProgramCommand } from "../command.ts";
 import { helpOfSetting, optionKind, SETTINGS } from "../config/settings.ts";
 import { version } from "./version.ts";
 
-/** Returns the command. `run` runs the server, and `fail` logs why it did not start. */
+/** Creates the command. `run` runs the server, and `fail` logs why it failed to start. */
 export function serveOf({ run, fail }: Required<Pick<ProgramCommand, "run" | "fail">>): ProgramCommand {
   return { spec, run: (line, world) => (line.flag("version") ? version.run(line, world) : run(line, world)), fail };
 }
@@ -11,30 +11,29 @@ export function serveOf({ run, fail }: Required<Pick<ProgramCommand, "run" | "fa
 const spec: ProgramCommand["spec"] = {
   name: "serve",
   summary:
-    "Runs a member of a cluster, or a cluster of one, until a signal. Settings come from a file, the environment (D_ENGINE_..., ETCD_...) and flags.",
+    "Run a cluster member or a single-member cluster until interrupted. Settings come from a file, the environment (D_ENGINE_..., ETCD_...) and flags.",
   words: [],
   options: [
     {
       name: "config-file",
       kind: "text",
       value: "FILE",
-      help: "Reads settings from this file: TOML if its name ends in .toml, otherwise YAML",
+      help: "Configuration file: TOML if the name ends in .toml, otherwise YAML",
     },
-    { name: "version", kind: "flag", help: "Shows the version and does nothing else", hidden: true },
+    { name: "version", kind: "flag", help: "Print the version and exit", hidden: true },
     ...SETTINGS.flatMap((setting) =>
       [setting.name, ...(setting.also ?? [])].map((name) => ({
         name,
         kind: optionKind(setting.kind),
         help: helpOfSetting(setting),
         hidden: setting.without !== undefined || name !== setting.name,
-        // The choices are checked later, together with the settings from files and from the
-        // environment.
+        // Choices are validated later, along with settings from files and the environment.
         value: setting.value ?? setting.choices?.join("|") ?? "",
       })),
     ),
   ],
   notes: [
-    "Flags win over D_ENGINE_ variables, these over ETCD_ variables, and these over the file. docs/cli.md also lists all other flags of etcd 3.4 to 3.7.",
-    "The first SIGINT or SIGTERM lets calls under way end, hands leadership over, and closes. A second one ends the server at once. SIGHUP rereads the certificates.",
+    "Precedence, highest first: flags, D_ENGINE_ variables, ETCD_ variables, file. docs/cli.md lists the other etcd 3.4 to 3.7 flags.",
+    "SIGINT or SIGTERM drains requests, transfers leadership and exits; a second one exits immediately. SIGHUP reloads certificates.",
   ],
 };

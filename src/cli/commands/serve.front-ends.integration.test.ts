@@ -1,4 +1,4 @@
-/** Tests `serve` with several front ends and with sockets in the file system. */
+/** Tests `serve` with multiple server threads and with Unix sockets. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
@@ -9,7 +9,7 @@ import { EXIT } from "../exit.ts";
 import { Program, startServer, temporaryDirectory } from "../test/processes.ts";
 
 test(
-  "serve prints how many front ends run, or why there is only one, and all of them end with it",
+  "serve prints the number of server threads, or why there is only one, and all of them stop with it",
   { timeout: 120_000 },
   async (context) => {
     const socket = path.join(temporaryDirectory(context), "client.sock");
@@ -24,7 +24,7 @@ test(
     const get = new Program(context, ["get", "--endpoints", `unix:${socket}`, "a", "--print-value-only"]);
     await get.said(/^1\n/);
     assert.equal(await get.ended, EXIT.done);
-    // If a second server could listen on the same port, it would get half of the connections.
+    // A second server that could bind the same port would receive half of the connections.
     const second = [
       "serve",
       "--data-dir",
@@ -40,7 +40,7 @@ test(
 );
 
 test(
-  "the commands that serve suggests also work if it listens only on a socket in the file system",
+  "the commands that serve suggests also work when it listens only on a Unix socket",
   { timeout: 120_000, skip: hasCurl() },
   async (context) => {
     const directory = temporaryDirectory(context);

@@ -1,6 +1,6 @@
 /**
- * Tests `d-engine serve` as a process: its output, its listeners, signals, certificates, and three
- * members that are started as etcd's are.
+ * Tests `d-engine serve` as a process: output, listeners, signals, certificates, and a three-member
+ * cluster started the etcd way.
  */
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
@@ -22,7 +22,7 @@ import { run, type Ran } from "../test/world.ts";
 const at = (address: string, ...args: readonly string[]): Promise<Ran> => run([...args, "--endpoints", address]);
 
 test(
-  "the first lines name the version, the data directory, its sync time and the listeners, and suggest three commands that work",
+  "startup output shows the version, data directory, sync latency and listeners, and suggests three working commands",
   { timeout: 60_000 },
   async (context) => {
     const { program, directory } = await startServer(context, ["--name", "n1", "--log-format", "text"]);
@@ -52,7 +52,7 @@ test(
 );
 
 test(
-  "a signal closes the server in order, with the exit code 0, and its data are there after the next start",
+  "a signal shuts the server down gracefully with status 0, and its data survives a restart",
   { timeout: 60_000 },
   async (context) => {
     const directory = temporaryDirectory(context);
@@ -75,7 +75,7 @@ test(
 );
 
 test(
-  "with the data directory memory: the server writes no file, and says that it keeps nothing",
+  "with the data directory memory: the server writes no files and reports that nothing is persisted",
   { timeout: 60_000 },
   async (context) => {
     const cwd = temporaryDirectory(context);
@@ -88,77 +88,61 @@ test(
   },
 );
 
-test(
-  "initial-cluster has no effect if the directory already has the data of this member",
-  { timeout: 120_000 },
-  async (context) => {
-    const directory = temporaryDirectory(context);
-    const data = path.join(directory, "data");
-    const [one = 0, two = 0] = await freePorts(2);
-    const serve = (args: readonly string[]): Program =>
-      new Program(context, ["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0", ...args]);
-    const stop = async (program: Program): Promise<void> => {
-      program.child.kill("SIGTERM");
-      assert.equal(await program.ended, EXIT.done, program.stderr);
-    };
-    const peer = (port: number): readonly string[] => ["--listen-peer-urls", `http://127.0.0.1:${port}`];
-    const first = serve([...peer(one), "--initial-cluster", `n1=http://127.0.0.1:${one}`]);
-    const [, cluster = ""] = await first.said(/"cluster":"([0-9a-f]{16})/);
-    await first.said(/ready to serve client requests/);
-    await stop(first);
-    const lists = [
-      `n1=http://127.0.0.1:${two}`,
-      `n1=http://127.0.0.1:${one},n2=http://127.0.0.1:${two}`,
-      `other=http://127.0.0.1:${two}`,
-    ];
-    for (const list of lists) {
-      const again = serve([...peer(two), "--initial-cluster", list]);
-      assert.equal((await again.said(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the member is still in the same cluster");
-      await again.said(/ready to serve client requests/);
-      assert.match(again.stderr, /and changes nothing: this member was founded with /);
-      await stop(again);
-    }
-    const same = serve([...peer(one), "--initial-cluster", `n1=http://127.0.0.1:${one}`, "--initial-cluster-token", "another"]);
-    await same.said(/ready to serve client requests/);
-    assert.doesNotMatch(same.stderr, /founded with/);
-    await stop(same);
-    const other = new Program(context, [
-      "serve",
-      "--name",
-      "n2",
-      "--data-dir",
-      data,
-      "--listen-client-urls",
-      "http://127.0.0.1:0",
-    ]);
-    assert.equal(await other.ended, EXIT.refused);
-    assert.match(other.stderr, /belongs to the member n1/);
-  },
-);
+test("initial-cluster is ignored if the directory already holds this member's data", { timeout: 120_000 }, async (context) => {
+  const directory = temporaryDirectory(context);
+  const data = path.join(directory, "data");
+  const [one = 0, two = 0] = await freePorts(2);
+  const serve = (args: readonly string[]): Program =>
+    new Program(context, ["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0", ...args]);
+  const stop = async (program: Program): Promise<void> => {
+    program.child.kill("SIGTERM");
+    assert.equal(await program.ended, EXIT.done, program.stderr);
+  };
+  const peer = (port: number): readonly string[] => ["--listen-peer-urls", `http://127.0.0.1:${port}`];
+  const first = serve([...peer(one), "--initial-cluster", `n1=http://127.0.0.1:${one}`]);
+  const [, cluster = ""] = await first.said(/"cluster":"([0-9a-f]{16})/);
+  await first.said(/ready to serve client requests/);
+  await stop(first);
+  const lists = [
+    `n1=http://127.0.0.1:${two}`,
+    `n1=http://127.0.0.1:${one},n2=http://127.0.0.1:${two}`,
+    `other=http://127.0.0.1:${two}`,
+  ];
+  for (const list of lists) {
+    const again = serve([...peer(two), "--initial-cluster", list]);
+    assert.equal((await again.said(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the member is still in the same cluster");
+    await again.said(/ready to serve client requests/);
+    assert.match(again.stderr, /and changes nothing: this member was founded with /);
+    await stop(again);
+  }
+  const same = serve([...peer(one), "--initial-cluster", `n1=http://127.0.0.1:${one}`, "--initial-cluster-token", "another"]);
+  await same.said(/ready to serve client requests/);
+  assert.doesNotMatch(same.stderr, /founded with/);
+  await stop(same);
+  const other = new Program(context, ["serve", "--name", "n2", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"]);
+  assert.equal(await other.ended, EXIT.refused);
+  assert.match(other.stderr, /belongs to the member n1/);
+});
 
-test(
-  "a backup that was restored for a single member can be served with any initial-cluster",
-  { timeout: 60_000 },
-  async (context) => {
-    const { address, directory } = await startServer(context);
-    const file = path.join(directory, "backup");
-    const data = path.join(directory, "restored");
-    await at(address, "put", "a", "b");
-    assert.equal((await at(address, "snapshot", "save", file)).code, EXIT.done);
-    assert.equal((await run(["snapshot", "restore", file, "--data-dir", data, "--name", "n1"])).code, EXIT.done);
-    const [port = 0] = await freePorts(1);
-    const url = `http://127.0.0.1:${port}`;
-    const program = new Program(context, [
-      ...["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"],
-      ...["--listen-peer-urls", url, "--initial-cluster", `n1=${url}`],
-    ]);
-    const [, restored = ""] = await program.said(/clients(?: +|":")http:\/\/([^,\s"]+)/);
-    await program.said(/ready to serve client requests/);
-    assert.equal((await at(restored, "get", "a")).stdout, "a\nb\n");
-  },
-);
+test("a backup restored for a single member can be served with any initial-cluster", { timeout: 60_000 }, async (context) => {
+  const { address, directory } = await startServer(context);
+  const file = path.join(directory, "backup");
+  const data = path.join(directory, "restored");
+  await at(address, "put", "a", "b");
+  assert.equal((await at(address, "snapshot", "save", file)).code, EXIT.done);
+  assert.equal((await run(["snapshot", "restore", file, "--data-dir", data, "--name", "n1"])).code, EXIT.done);
+  const [port = 0] = await freePorts(1);
+  const url = `http://127.0.0.1:${port}`;
+  const program = new Program(context, [
+    ...["serve", "--name", "n1", "--data-dir", data, "--listen-client-urls", "http://127.0.0.1:0"],
+    ...["--listen-peer-urls", url, "--initial-cluster", `n1=${url}`],
+  ]);
+  const [, restored = ""] = await program.said(/clients(?: +|":")http:\/\/([^,\s"]+)/);
+  await program.said(/ready to serve client requests/);
+  assert.equal((await at(restored, "get", "a")).stdout, "a\nb\n");
+});
 
-test("a port in use is found before a cluster is founded", { timeout: 60_000 }, async (context) => {
+test("a port conflict is detected before the cluster is bootstrapped", { timeout: 60_000 }, async (context) => {
   const { address, directory } = await startServer(context);
   const [peer = 0] = await freePorts(1);
   const cases: readonly (readonly [setting: string, args: readonly string[]])[] = [
@@ -183,9 +167,8 @@ test("a port in use is found before a cluster is founded", { timeout: 60_000 }, 
   assert.equal(existsSync(data), false);
 });
 
-test("a second signal ends the server at once", { timeout: 60_000 }, async (context) => {
-  // The other two members do not run. So a write has no majority, and the server waits for it for
-  // a while when it closes.
+test("a second signal terminates the server immediately", { timeout: 60_000 }, async (context) => {
+  // The other two members are down, so a write has no quorum and delays graceful shutdown.
   const directory = temporaryDirectory(context);
   const [one = 0, two = 0] = await freePorts(2);
   const program = new Program(context, [
@@ -213,7 +196,7 @@ test("a second signal ends the server at once", { timeout: 60_000 }, async (cont
 });
 
 test(
-  "with wait-for-dir a second process with the same settings waits, and serves as soon as the first has ended in any way",
+  "with wait-for-dir, a second process with the same settings waits and takes over however the first one exits",
   { timeout: 120_000 },
   async (context) => {
     const directory = temporaryDirectory(context);
@@ -251,7 +234,7 @@ test(
 );
 
 test(
-  "a server that cannot open ends with the exit code 4, and one with wrong settings with 2, and both print the reason",
+  "the server prints the reason and exits with status 4 if it cannot open, or 2 if its settings are invalid",
   { timeout: 60_000 },
   async (context) => {
     const { address, directory } = await startServer(context);
@@ -282,7 +265,7 @@ test(
 );
 
 test(
-  "settings come from a file and the environment, and options without a command are those of serve, as with etcd",
+  "settings come from a file and the environment, and the command defaults to serve, as in etcd",
   { timeout: 60_000 },
   async (context) => {
     const directory = temporaryDirectory(context);
@@ -297,14 +280,14 @@ test(
   },
 );
 
-/** Returns each line of a JSON log, parsed. */
+/** Parses each line of a JSON log. */
 const parsed = (stderr: string): readonly Readonly<Record<string, unknown>>[] =>
   stderr
     .trimEnd()
     .split("\n")
     .map((line) => JSON.parse(line) as Readonly<Record<string, unknown>>);
 
-test("every line of a JSON log is JSON, even if the server does not start", { timeout: 60_000 }, async (context) => {
+test("every line of a JSON log is JSON, even if startup fails", { timeout: 60_000 }, async (context) => {
   const { program, address, directory } = await startServer(context, [
     "--snapshot-count",
     "5",
@@ -357,7 +340,7 @@ const get = (
       .end();
   });
 
-test("--listen-metrics-urls has /metrics and the probes, and nothing else", { timeout: 60_000 }, async (context) => {
+test("--listen-metrics-urls serves only /metrics and the probes", { timeout: 60_000 }, async (context) => {
   const { program, address } = await startServer(context, ["--listen-metrics-urls", "http://127.0.0.1:0,http://127.0.0.1:0"]);
   const [, list = ""] = await program.said(/"metrics":"(.*?)"/);
   const places = list.split(", ").map((url) => url.replace("http://", ""));
@@ -393,7 +376,7 @@ function certificateOf(address: string): Promise<string> {
 }
 
 test(
-  "the client port uses TLS for gRPC and HTTP, and refuses clients without a certificate if they need one",
+  "the client port uses TLS for gRPC and HTTP, and rejects clients that lack a required certificate",
   { timeout: 60_000 },
   async (context) => {
     const directory = temporaryDirectory(context);
@@ -424,7 +407,7 @@ test(
   },
 );
 
-test("metrics are served with the server's certificate if their URL says https", { timeout: 60_000 }, async (context) => {
+test("an https metrics URL is served with the server's certificate", { timeout: 60_000 }, async (context) => {
   const directory = temporaryDirectory(context);
   const [cert, key] = [path.join(directory, "cert.pem"), path.join(directory, "key.pem")];
   writeFileSync(cert, CERTIFICATE);
@@ -438,38 +421,31 @@ test("metrics are served with the server's certificate if their URL says https",
   assert.equal((await get(clear, "/livez"))[0], 200);
 });
 
-test(
-  "members find each other through sockets in the file system, and by the second of two URLs",
-  { timeout: 60_000 },
-  async (context) => {
-    const cwd = temporaryDirectory(context);
-    const [unused = 0] = await freePorts(1);
-    const list = `n1=unix://n1.sock,n2=http://127.0.0.1:${unused},n2=unix://n2.sock`;
-    const start = (name: string, advertised: string): Program =>
-      new Program(
-        context,
-        [
-          ...["serve", "--name", name, "--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `unix://${name}.sock`],
-          ...["--initial-advertise-peer-urls", advertised, "--initial-cluster", list],
-        ],
-        { cwd },
-      );
-    const members = [start("n1", "unix://n1.sock"), start("n2", `http://127.0.0.1:${unused},unix://n2.sock`)];
-    await Promise.all(members.map((member) => member.said(/ready to serve client requests/)));
-    const [, address = ""] = await members[0]!.said(/"clients":"http:\/\/([^"]+)"/);
-    const response = await fetch(`http://${address}/v3/cluster/member/list`, { method: "POST", body: "{}" });
-    const { members: listed } = (await response.json()) as {
-      readonly members: readonly { readonly peerURLs: readonly string[] }[];
-    };
-    const urls = listed.flatMap(({ peerURLs }) => peerURLs);
-    assert.deepEqual(urls.toSorted(), [`http://127.0.0.1:${unused}`, "unix://n1.sock", "unix://n2.sock"]);
-  },
-);
+test("members connect over Unix sockets and fall back to the second of two URLs", { timeout: 60_000 }, async (context) => {
+  const cwd = temporaryDirectory(context);
+  const [unused = 0] = await freePorts(1);
+  const list = `n1=unix://n1.sock,n2=http://127.0.0.1:${unused},n2=unix://n2.sock`;
+  const start = (name: string, advertised: string): Program =>
+    new Program(
+      context,
+      [
+        ...["serve", "--name", name, "--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `unix://${name}.sock`],
+        ...["--initial-advertise-peer-urls", advertised, "--initial-cluster", list],
+      ],
+      { cwd },
+    );
+  const members = [start("n1", "unix://n1.sock"), start("n2", `http://127.0.0.1:${unused},unix://n2.sock`)];
+  await Promise.all(members.map((member) => member.said(/ready to serve client requests/)));
+  const [, address = ""] = await members[0]!.said(/"clients":"http:\/\/([^"]+)"/);
+  const response = await fetch(`http://${address}/v3/cluster/member/list`, { method: "POST", body: "{}" });
+  const { members: listed } = (await response.json()) as {
+    readonly members: readonly { readonly peerURLs: readonly string[] }[];
+  };
+  const urls = listed.flatMap(({ peerURLs }) => peerURLs);
+  assert.deepEqual(urls.toSorted(), [`http://127.0.0.1:${unused}`, "unix://n1.sock", "unix://n2.sock"]);
+});
 
-/**
- * Prints the first datagram that arrives at the socket with this path. Node.js has no such sockets
- * in the file system.
- */
+/** Prints the first datagram received on the given socket path. Node.js has no Unix datagram sockets. */
 const RECEIVER = `
 import socket, sys
 receiver = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
@@ -482,7 +458,7 @@ const NO_SYSTEMD = ["systemd-notify", "python3"].every((program) => spawnSync(pr
   ? false
   : "there is no systemd-notify or no python3 on this machine";
 
-test("the server tells systemd that it is ready, and not too early", { timeout: 60_000, skip: NO_SYSTEMD }, async (context) => {
+test("the server notifies systemd only once it is ready", { timeout: 60_000, skip: NO_SYSTEMD }, async (context) => {
   const socket = path.join(temporaryDirectory(context), "notify");
   const receiver = spawn("python3", ["-c", RECEIVER, socket], { stdio: ["ignore", "pipe", "inherit"] });
   context.after(() => receiver.kill("SIGKILL"));
@@ -498,7 +474,7 @@ test("the server tells systemd that it is ready, and not too early", { timeout: 
 const NO_OPENSSL = spawnSync("openssl", ["version"]).error === undefined ? false : "there is no openssl on this machine";
 
 test(
-  "SIGHUP makes the server read its certificates again, and it keeps the old ones if the new ones are invalid",
+  "SIGHUP reloads certificates, keeping the old ones if the new ones are invalid",
   { timeout: 60_000, skip: NO_OPENSSL },
   async (context) => {
     const directory = temporaryDirectory(context);
@@ -531,14 +507,14 @@ test(
   },
 );
 
-test("SIGHUP without certificates changes nothing", { timeout: 60_000 }, async (context) => {
+test("SIGHUP is a no-op without certificates", { timeout: 60_000 }, async (context) => {
   const { address, program } = await startServer(context);
   program.child.kill("SIGHUP");
   await program.said(/there are no certificates to reread/);
   assert.equal((await at(address, "put", "a", "b")).code, EXIT.done);
 });
 
-/** Starts three members as etcd's own Procfile does, with other ports. */
+/** etcd's own three-member Procfile, with different ports. */
 const PROCFILE = `
 etcd1: etcd --name infra1 --listen-client-urls http://127.0.0.1:CLIENT1 --advertise-client-urls http://127.0.0.1:CLIENT1 --listen-peer-urls http://127.0.0.1:PEER1 --initial-advertise-peer-urls http://127.0.0.1:PEER1 --initial-cluster-token etcd-cluster-1 --initial-cluster 'infra1=http://127.0.0.1:PEER1,infra2=http://127.0.0.1:PEER2,infra3=http://127.0.0.1:PEER3' --initial-cluster-state new --enable-pprof --logger=zap --log-outputs=stderr
 etcd2: etcd --name infra2 --listen-client-urls http://127.0.0.1:CLIENT2 --advertise-client-urls http://127.0.0.1:CLIENT2 --listen-peer-urls http://127.0.0.1:PEER2 --initial-advertise-peer-urls http://127.0.0.1:PEER2 --initial-cluster-token etcd-cluster-1 --initial-cluster 'infra1=http://127.0.0.1:PEER1,infra2=http://127.0.0.1:PEER2,infra3=http://127.0.0.1:PEER3' --initial-cluster-state new --enable-pprof --logger=zap --log-outputs=stderr
@@ -546,7 +522,7 @@ etcd3: etcd --name infra3 --listen-client-urls http://127.0.0.1:CLIENT3 --advert
 `;
 
 test(
-  "etcd's Procfile starts three members, a leader that is stopped hands over, and a member can restart with the state existing",
+  "etcd's Procfile starts three members, a stopping leader transfers leadership, and a member restarts with the state existing",
   { timeout: 120_000 },
   async (context) => {
     const directory = temporaryDirectory(context);
@@ -554,8 +530,7 @@ test(
     const procfile = PROCFILE.replaceAll(/(CLIENT|PEER)(\d)/g, (_, kind, i) =>
       String(ports[(kind === "PEER" ? 3 : 0) + Number(i) - 1]),
     );
-    // The election timeout is so long that the test can tell a transfer of leadership from an
-    // election.
+    // A long election timeout lets the test distinguish a leadership transfer from an election.
     const environment = { ETCD_ELECTION_TIMEOUT: "8000", ETCD_HEARTBEAT_INTERVAL: "200" };
     const commandLines = procfile
       .trim()
@@ -587,7 +562,7 @@ test(
     assert.equal((await at(endpoints[2] ?? "", "get", "k", "--prefix", "--keys-only")).stdout, "k0\nk1\nk2\n");
     const health = await at(all, "endpoint", "health");
     assert.equal(health.stdout.match(/is healthy/g)?.length, 3);
-    // Only members that have told where clients reach them are asked. The output names the others.
+    // Only members that have published their client URLs are checked. The output lists the others.
     const cluster = await at(all, "endpoint", "health", "--cluster");
     const [, silent = ""] = /not asked, .*: (.*)\n/.exec(cluster.stderr) ?? [];
     assert.equal((cluster.stdout.match(/is healthy/g)?.length ?? 0) + silent.split(", ").filter((name) => name !== "").length, 3);
@@ -597,7 +572,7 @@ test(
     }[];
     const target = statuses.findIndex(({ role }) => role === "leader");
 
-    // The watch goes on at another member, where it was.
+    // The watch resumes on another member where it left off.
     const others = endpoints.filter((_, i) => i !== target);
     const watching = at([endpoints[target] ?? "", ...others].join(","), "watch", "w", "--prefix", "--rev", "1", "--count", "2");
     await at(all, "put", "w1", "before");
@@ -615,40 +590,36 @@ test(
   },
 );
 
-test(
-  "a server joins a running one with --join, another as with etcd, and a removed one ends",
-  { timeout: 90_000 },
-  async (context) => {
-    const directory = temporaryDirectory(context);
-    const ports = await freePorts(6);
-    const peers = ["a", "b", "c"].map((name, i) => `${name}=http://127.0.0.1:${ports[2 * i + 1]}`);
-    const start = (i: number, ...args: readonly string[]): Program => {
-      const name = "abc"[i]!;
-      const urls = ["--listen-client-urls", `http://127.0.0.1:${ports[2 * i]}`, "--listen-peer-urls", peers[i]!.slice(2)];
-      return new Program(context, ["serve", "--name", name, "--data-dir", path.join(directory, name), ...urls, ...args]);
-    };
-    const isReady = /ready to serve client requests/;
-    const first = start(0);
-    await first.said(isReady);
-    const second = start(1, "--join", peers[0]!.slice(2));
-    const third = start(2, "--initial-cluster-state", "existing", "--initial-cluster", peers.join(","));
-    await Promise.all([second.said(isReady), third.said(isReady)]);
-    const list = async (): Promise<readonly string[]> => {
-      const { stdout } = await at(`127.0.0.1:${ports[2]}`, "member", "list");
-      return stdout.trimEnd().split("\n").slice(1);
-    };
-    while ((await list()).some((line) => line.includes("learner"))) await setTimeout(50);
-    const id = (await list()).find((line) => / a +voter /.test(line))!.slice(0, 16);
-    const removed = await at(`127.0.0.1:${ports[4]}`, "member", "remove", id);
-    assert.equal(removed.code, EXIT.done);
-    assert.equal(await first.ended, EXIT.refused);
-    assert.match(first.stderr, /the member has been permanently removed from the cluster/);
-    assert.equal((await list()).length, 2);
-  },
-);
+test("one server joins with --join, another the etcd way, and a removed one exits", { timeout: 90_000 }, async (context) => {
+  const directory = temporaryDirectory(context);
+  const ports = await freePorts(6);
+  const peers = ["a", "b", "c"].map((name, i) => `${name}=http://127.0.0.1:${ports[2 * i + 1]}`);
+  const start = (i: number, ...args: readonly string[]): Program => {
+    const name = "abc"[i]!;
+    const urls = ["--listen-client-urls", `http://127.0.0.1:${ports[2 * i]}`, "--listen-peer-urls", peers[i]!.slice(2)];
+    return new Program(context, ["serve", "--name", name, "--data-dir", path.join(directory, name), ...urls, ...args]);
+  };
+  const isReady = /ready to serve client requests/;
+  const first = start(0);
+  await first.said(isReady);
+  const second = start(1, "--join", peers[0]!.slice(2));
+  const third = start(2, "--initial-cluster-state", "existing", "--initial-cluster", peers.join(","));
+  await Promise.all([second.said(isReady), third.said(isReady)]);
+  const list = async (): Promise<readonly string[]> => {
+    const { stdout } = await at(`127.0.0.1:${ports[2]}`, "member", "list");
+    return stdout.trimEnd().split("\n").slice(1);
+  };
+  while ((await list()).some((line) => line.includes("learner"))) await setTimeout(50);
+  const id = (await list()).find((line) => / a +voter /.test(line))!.slice(0, 16);
+  const removed = await at(`127.0.0.1:${ports[4]}`, "member", "remove", id);
+  assert.equal(removed.code, EXIT.done);
+  assert.equal(await first.ended, EXIT.refused);
+  assert.match(first.stderr, /the member has been permanently removed from the cluster/);
+  assert.equal((await list()).length, 2);
+});
 
 test(
-  "a server goes on joining after a restart, comes back without its data, and leaves when it stops",
+  "a server resumes joining after a restart, rejoins after losing its data, and leaves on shutdown",
   { timeout: 90_000 },
   async (context) => {
     const directory = temporaryDirectory(context);
@@ -688,7 +659,7 @@ test(
     assert.equal(after.filter((line) => before.includes(line)).length, 2, "n2 is another member now");
     await end(third, "SIGTERM");
     assert.equal((await list()).length, 2);
-    // It finds its directory, whose member has left. It needs no --join for that.
+    // It restarts from the directory of a member that has left, which does not require --join.
     third = start(2, "--if-wiped", "replace");
     await third.said(isReady);
     assert.equal((await list()).length, 3);

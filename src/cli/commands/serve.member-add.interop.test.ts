@@ -1,6 +1,6 @@
 /**
- * Tests that a cluster grows as etcd's users do it: with `etcdctl member add`, and the variables that
- * it prints for the new member.
+ * Tests growing a cluster the etcd way: with `etcdctl member add` and the environment variables
+ * that it prints.
  */
 import assert from "node:assert/strict";
 import path from "node:path";
@@ -34,7 +34,7 @@ test("new members start with the variables that etcdctl member add prints", { sk
       .split("\n")
       .map((line) => line.split(", "));
 
-  // The third one is added before the second one has started, so it is printed without a name.
+  // The third member is added before the second has started, so it is printed without a name.
   const added = [
     await run("member", "add", "n2", "--peer-urls", peerUrl(2)),
     await run("member", "add", "n1", "--peer-urls", peerUrl(1)),

@@ -1,4 +1,4 @@
-/** `serve` as one of the program's commands. serve-command.ts has its options. */
+/** `serve` as a regular CLI command. Its options are in serve-command.ts. */
 import type { ProgramCommand } from "../command.ts";
 import { serveOf } from "./serve-command.ts";
 

@@ -1,4 +1,4 @@
-/** The commands that work on the file of a backup without a server. */
+/** Offline commands that operate on a backup file. */
 import { createReadStream, type ReadStream } from "node:fs";
 import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";
 import { bootstrapOf } from "../config/peer-config.ts";
@@ -24,12 +24,12 @@ async function withFile<T>(file: string, use: (from: ReadStream) => Promise<T>):
 export const snapshotStatus: ProgramCommand = {
   spec: {
     name: "snapshot status",
-    summary: "Verifies the backup in FILE, and shows what it contains.",
+    summary: "Verify the backup in FILE and summarize its contents.",
     words: [{ name: "file" }],
     options: [OUTPUT_OPTION],
   },
   run: async (line, world) => {
-    // This is loaded only here, so that other commands start faster.
+    // Loaded lazily, so that other commands start faster.
     const { inspectBackup } = await import("../../client/opening/restore.ts");
     const found = await withFile(line.word("file"), (from) => inspectBackup(from, world.signal));
     const { bytes, digest, keys } = found;
@@ -49,36 +49,36 @@ export const snapshotStatus: ProgramCommand = {
 export const snapshotRestore: ProgramCommand = {
   spec: {
     name: "snapshot restore",
-    summary: "Makes a new data directory from the backup in FILE. With it, serve begins a new cluster.",
+    summary: "Restore the backup in FILE to a new data directory. Running serve on that directory bootstraps a new cluster.",
     words: [{ name: "file" }],
     options: [
-      { name: "data-dir", kind: "text", value: "DIRECTORY", help: "Makes this directory. It must be empty, or not exist yet" },
-      { name: "name", kind: "text", help: "The name of this member. Default: default" },
+      { name: "data-dir", kind: "text", value: "DIRECTORY", help: "Data directory to create. Must be empty or not exist" },
+      { name: "name", kind: "text", help: "Name of this member. Default: default" },
       {
         name: "initial-cluster",
         kind: "text",
         value: "NAME=URL,...",
-        help: "Names all members of the new cluster, with this one. Default: this one alone",
+        help: "All members of the new cluster, including this one. Default: this member only",
       },
       {
         name: "bump-revision",
         kind: "number",
         value: "COUNT",
-        help: "Raises the revision by this number, and drops history. Default: 1000000000",
+        help: "Increase the revision by this amount and discard the history. Default: 1000000000",
       },
-      { name: "mark-compacted", kind: "flag", help: "--bump-revision does this already", hidden: true },
-      { name: "initial-advertise-peer-urls", kind: "text", help: "--initial-cluster says this already", hidden: true },
+      { name: "mark-compacted", kind: "flag", help: "Implied by --bump-revision", hidden: true },
+      { name: "initial-advertise-peer-urls", kind: "text", help: "Implied by --initial-cluster", hidden: true },
       {
         name: "initial-cluster-token",
         kind: "text",
-        help: "Changes nothing: each cluster gets a random id when it is founded",
+        help: "Ignored: every cluster gets a random ID at bootstrap",
         hidden: true,
       },
       OUTPUT_OPTION,
     ],
     notes: [
-      "For a cluster, restore the same file on each member with the same --initial-cluster. Then start all members with it.",
-      "All leases begin again with their whole time. --bump-revision 0 keeps the history, but tokens of locks may then repeat.",
+      "To restore a cluster, restore the same file on every member with the same --initial-cluster, then start all members with it.",
+      "All leases restart with their full TTL. --bump-revision 0 preserves the history, but fencing tokens may then repeat.",
     ],
   },
   run: async (line, world) => {

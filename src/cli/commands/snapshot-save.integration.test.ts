@@ -1,4 +1,4 @@
-/** Tests the commands that save, show and restore backups as files. */
+/** Tests the commands that save, inspect and restore backup files. */
 import assert from "node:assert/strict";
 import { createWriteStream, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -9,7 +9,7 @@ import { Engine } from "../../index.ts";
 import { EXIT } from "../exit.ts";
 import { run } from "../test/world.ts";
 
-test("the file of a backup can be shown and restored, and a server can start from it", async (context) => {
+test("a backup file can be inspected and restored, and a server can start from it", async (context) => {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-cli-"));
   context.after(() => rmSync(directory, { recursive: true }));
   const file = path.join(directory, "backup");

@@ -11,7 +11,7 @@ const TOLD_EVERY_MS = 1_000;
 export const snapshotSave: ProgramCommand = {
   spec: {
     name: "snapshot save",
-    summary: "Saves a backup of all data to FILE. FILE appears only when it is complete and on disk.",
+    summary: "Save a backup of all data to FILE. FILE appears only once it is complete and synced to disk.",
     words: [{ name: "file" }],
     options: ASKING_OPTIONS,
   },
@@ -60,8 +60,8 @@ export const snapshotSave: ProgramCommand = {
 };
 
 /**
- * Syncs the directory, so that the name of the file also survives a power cut. Windows cannot open
- * directories, and needs no sync for them.
+ * Syncs the directory so that the file's name also survives a power failure. Windows cannot open
+ * directories and does not need this.
  */
 function syncDirectory(directory: string): void {
   try {

@@ -1,4 +1,4 @@
-/** `status` shows the state of a cluster to its operator. */
+/** `status` shows an operator's summary of the cluster. */
 import { isDenied } from "../../api/refused-logins.ts";
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import { ASKING_OPTIONS, withRemote, type Remote } from "../remote.ts";
@@ -9,7 +9,7 @@ import { size, table } from "../output.ts";
 import { limitRows, limitsJson, readLimits } from "./limit.ts";
 import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
 
-/** Shows the feature level, and who holds an upgrade back. A real etcd has no such level. */
+/** Shows the feature level and any members that hold back an upgrade. A real etcd has no feature level. */
 function levelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefined): readonly string[][] {
   if (levels === undefined) return [];
   const level = ["level", `feature level ${levels.cluster}`];
@@ -21,7 +21,7 @@ function levelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefine
   ];
 }
 
-/** Resolves with undefined if the user may not read all keys. */
+/** Resolves to undefined if the user may not read all keys. */
 async function countKeys(remote: Remote): Promise<number | undefined> {
   const request = { key: Uint8Array.of(0), range_end: Uint8Array.of(0), count_only: true, serializable: true };
   try {
@@ -35,14 +35,14 @@ async function countKeys(remote: Remote): Promise<number | undefined> {
 export const status: ProgramCommand = {
   spec: {
     name: "status",
-    summary: "Shows the cluster: its members, its leader, its revision and its size.",
+    summary: "Show the cluster's members, leader, revision and size.",
     words: [],
     options: ASKING_OPTIONS,
   },
   run: async (line, world) => {
     return withRemote(line, world, async (remote) => {
       const answer = await remote.call("etcdserverpb.Maintenance", "Status", {});
-      // A node without a cluster has no members and no keys, but it can say what it waits for.
+      // A node without a cluster has no members or keys, but can report what it is waiting for.
       if (!/[^0]/.test(answer.header?.cluster_id ?? ""))
         throw new ExitError(EXIT.unavailable, [...answer.errors, ...answer.warnings].join("; "));
       const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", {});
@@ -50,7 +50,8 @@ export const status: ProgramCommand = {
       // A member that has not caught up since it started reports no revision, and serves no reads.
       const unknown = revision === 0 ? "unknown until this member has caught up" : undefined;
       const count = unknown === undefined ? await countKeys(remote) : undefined;
-      // A real etcd has no limits, and neither has a cluster whose members may be of the first version.
+      // Limits exist neither in a real etcd nor in a cluster whose members may still run the first
+      // version.
       const limits =
         unknown !== undefined || (answer.featureLevels?.cluster ?? 0) < ACCOUNTS_LEVEL ? [] : await readLimits(remote, world);
       const leader = members.find(({ ID }) => ID === answer.leader);

@@ -7,7 +7,7 @@ import { prefixRangeEnd } from "../key-range.ts";
 import { shown } from "../output.ts";
 import { pages } from "../range-pages.ts";
 
-/** The tree shows no more than this many keys. */
+/** Maximum number of keys shown. */
 const SHOWN_KEYS_MAX = 100_000;
 const LEVELS_MAX = 100;
 
@@ -19,10 +19,10 @@ interface Branch {
 export const tree: ProgramCommand = {
   spec: {
     name: "tree",
-    summary: "Shows the keys as a tree. Each / begins a new level.",
+    summary: "Show keys as a tree. Each / starts a new level.",
     words: [{ name: "prefix", optional: true }],
     options: [
-      { name: "depth", kind: "number", help: "Shows this many levels, and only counts the keys below them" },
+      { name: "depth", kind: "number", help: "Number of levels to show. Deeper keys are only counted" },
       ...ASKING_OPTIONS,
     ],
   },
@@ -50,8 +50,8 @@ export const tree: ProgramCommand = {
 };
 
 /**
- * Adds a key to the tree, with one level for each part. The number of levels is bounded, because a
- * key that consists of thousands of slashes would exhaust the stack.
+ * Adds a key to the tree, one level per path segment. Depth is capped because a key with thousands
+ * of slashes would overflow the stack.
  */
 function grow(root: Branch, key: string): void {
   const parts = key.split(/(?<=\/)/);

@@ -4,7 +4,7 @@ import { ExitError } from "../exit.ts";
 import { parseTxn } from "./txn.ts";
 
 const bytes = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text));
-/** Turns bytes into text, so that a difference is readable. */
+/** Converts bytes to text to make diffs readable. */
 const plain = (value: unknown): unknown => {
   if (value instanceof Uint8Array) return Buffer.from(value).toString("latin1");
   if (Array.isArray(value)) return value.map(plain);
@@ -12,7 +12,7 @@ const plain = (value: unknown): unknown => {
   return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, plain(each)]));
 };
 
-test("the three groups of lines are the comparisons, the operations if they hold, and the operations if they do not", () => {
+test("the three sections are the comparisons, the success operations and the failure operations", () => {
   const request = parseTxn(
     `value("a") = "1"\nver(b) > 2\ncreate("c d") < 3\nmod(e) != 4\nlease(f) = 12ab\n\nput a 2\nget a z\ndel --prefix b\n\nget --prefix b\n`,
   );
@@ -33,7 +33,7 @@ test("the three groups of lines are the comparisons, the operations if they hold
   });
 });
 
-test("text in single quotes is one word without escapes, and an apostrophe within a word does not begin a quotation", () => {
+test("single-quoted text is one word without escapes, and an apostrophe inside a word does not open a quote", () => {
   const { compare, success } = parseTxn(`value('a b') = 'it"s \\n'\n\nput 'k 1' '{"b": [1, 2]}'\nput it's ''\n`);
   assert.deepEqual(plain(compare), [{ key: "a b", target: 3, result: 0, value: 'it"s \\n' }]);
   assert.deepEqual(plain(success), [
@@ -46,7 +46,7 @@ test("text in single quotes is one word without escapes, and an apostrophe withi
   );
 });
 
-test("groups may be empty, and lines may end as on Windows", () => {
+test("sections can be empty, and lines can end in CRLF", () => {
   assert.deepEqual(plain(parseTxn("\r\nput a b\r\n")), {
     compare: [],
     success: [{ request_put: { key: "a", value: "b" } }],
@@ -56,7 +56,7 @@ test("groups may be empty, and lines may end as on Windows", () => {
   assert.deepEqual(parseTxn("\n\nput a b").failure?.length, 1);
 });
 
-test("a word in double quotes may contain any byte, even if it is not text", () => {
+test("a double-quoted word can contain arbitrary bytes", () => {
   const { success = [] } = parseTxn(String.raw`
 put "a\xff\x00" "q\"\\ \n\té"
 put "--prefix" ""`);
@@ -65,7 +65,7 @@ put "--prefix" ""`);
   assert.deepEqual(plain(success[1]), { request_put: { key: "--prefix", value: "" } });
 });
 
-test("an invalid line is refused, and the error names its number", () => {
+test("an invalid line is rejected with its line number", () => {
   for (const [text, message] of [
     ["value(a)", /line 1: "value\(a\)" is not a comparison/],
     ["size(a) = 1", /is not a comparison/],

@@ -1,4 +1,4 @@
-/** `txn` reads a transaction as text, and runs it. */
+/** `txn` parses a transaction from text and runs it. */
 import { decodeText, encodeText } from "../../host/text.ts";
 import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import type { ProtoMessage, MessageInit } from "../../api/schema/messages.ts";
@@ -13,15 +13,15 @@ const LINES_MAX = 10_000;
 export const txn: ProgramCommand = {
   spec: {
     name: "txn",
-    summary: "Runs a transaction that it reads from standard input. If a comparison does not hold, it ends with code 1.",
+    summary: "Run a transaction read from standard input. Exits with status 1 if a comparison fails.",
     words: [],
     options: ASKING_OPTIONS,
     notes: [
-      "Write three groups of lines, with an empty line between them: comparisons, operations if all hold, operations if not.",
+      "The input has three sections, separated by blank lines: comparisons, operations on success, and operations on failure.",
       '  value("a") = "1"       also ver(), create(), mod(), lease(), and < > !=',
-      "  put a 2                in double quotes you can write blanks, \\n, \\t, and bytes as \\xff",
-      "  put a '{\"b\": 1}'      in single quotes everything stays as you write it",
-      "  get a                  also get a b, which takes the keys from a up to, not including, b; and get --prefix a",
+      "  put a 2                double quotes allow spaces, \\n, \\t, and byte escapes such as \\xff",
+      "  put a '{\"b\": 1}'       text in single quotes is taken literally",
+      "  get a                  also get a b, for the range from a (inclusive) to b (exclusive), and get --prefix a",
       "  del a",
     ],
   },
@@ -42,7 +42,7 @@ export const txn: ProgramCommand = {
   },
 };
 
-/** Throws ExitError (usage) with the number of the line. */
+/** Throws ExitError (usage) with the line number. */
 export function parseTxn(text: string): MessageInit<"etcdserverpb.TxnRequest"> {
   const lines = text.split(/\r?\n/);
   if (lines.length > LINES_MAX) throw usageError(`a transaction has at most ${LINES_MAX} lines`);
@@ -131,8 +131,8 @@ function oneWord(line: Line, what: string): Word {
 }
 
 /**
- * Splits a line at its blanks. Quotes hold words together. Double quotes may contain \n, \t, \",
- * \\ and \xHH, which is a byte. In single quotes everything stays as it is written.
+ * Splits a line at unquoted whitespace. Double quotes support the escapes \n, \t, \", \\ and \xHH
+ * (a byte). Single quotes are literal.
  */
 function words({ number, text }: Line): Word[] {
   const found: Word[] = [];

@@ -6,8 +6,7 @@ import { EXIT } from "../exit.ts";
 export const upgradeFinish: ProgramCommand = {
   spec: {
     name: "upgrade finish",
-    summary:
-      "Lets the cluster use what is new in the version that all members run. After that, no member can go back to an older version.",
+    summary: "Enable the new features of the version that all members run. After this, no member can be downgraded.",
     words: [],
     options: ASKING_OPTIONS,
   },

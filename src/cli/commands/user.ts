@@ -8,12 +8,12 @@ import { ASKING_OPTIONS, withRemote } from "../remote.ts";
 import { accountsCommand, lines, nameOf, orNo, readRole } from "./role.ts";
 
 export const PASSWORD_OPTIONS: readonly OptionSpec[] = [
-  { name: "new-user-password", kind: "text", value: "PASSWORD", help: "Gives the user this password" },
-  { name: "interactive", kind: "flag", help: "With =false, asks only once for the password on a terminal" },
+  { name: "new-user-password", kind: "text", value: "PASSWORD", help: "New password for the user" },
+  { name: "interactive", kind: "flag", help: "Set to false to prompt for the password only once on a terminal" },
 ];
 const PASSWORD_NOTES = [
-  "Without a password on the command line, it asks twice on a terminal. Otherwise it reads a line of standard input.",
-  "If the password of --user comes from there too, that one is the first line.",
+  "If no password is given, prompts for it twice on a terminal, and otherwise reads one line from standard input.",
+  "If the --user password is also read from standard input, it comes first.",
 ];
 
 export async function newPassword(name: string, line: CommandLine, world: World): Promise<string> {
@@ -33,11 +33,15 @@ function checkedPassword(password: string): string {
 const userAdd = accountsCommand(
   {
     name: "user add",
-    summary: "Adds a user without any role. NAME may be NAME:PASSWORD.",
+    summary: "Add a user with no roles. NAME may be given as NAME:PASSWORD.",
     words: [{ name: "name" }],
     options: [
       ...PASSWORD_OPTIONS,
-      { name: "no-password", kind: "flag", help: "Gives the user no password. It shows a certificate or a signed token" },
+      {
+        name: "no-password",
+        kind: "flag",
+        help: "Create the user without a password, for authentication by certificate or signed token",
+      },
     ],
     notes: PASSWORD_NOTES,
   },
@@ -56,7 +60,7 @@ const userAdd = accountsCommand(
 );
 
 const userDelete = accountsCommand(
-  { name: "user delete", summary: "Deletes a user. If there is none, it ends with code 1.", words: [{ name: "name" }] },
+  { name: "user delete", summary: "Delete a user. Exits with status 1 if the user does not exist.", words: [{ name: "name" }] },
   async (remote, line) => {
     const name = nameOf(line, "name");
     await orNo(remote.call("etcdserverpb.Auth", "UserDelete", { name }), `user ${name}`);
@@ -67,7 +71,7 @@ const userDelete = accountsCommand(
 const userPasswd = accountsCommand(
   {
     name: "user passwd",
-    summary: "Gives a user a new password. The user's tokens end.",
+    summary: "Change a user's password. The user's tokens are invalidated.",
     words: [{ name: "name" }],
     options: PASSWORD_OPTIONS,
     notes: PASSWORD_NOTES,
@@ -83,9 +87,9 @@ const userPasswd = accountsCommand(
 const userGet: ProgramCommand = {
   spec: {
     name: "user get",
-    summary: "Shows the roles of a user. If there is no such user, it ends with code 1.",
+    summary: "Show the roles of a user. Exits with status 1 if the user does not exist.",
     words: [{ name: "name" }],
-    options: [{ name: "detail", kind: "flag", help: "Also shows the permissions of each role" }, ...ASKING_OPTIONS],
+    options: [{ name: "detail", kind: "flag", help: "Also show the permissions of each role" }, ...ASKING_OPTIONS],
   },
   run: (line, world) =>
     withRemote(line, world, async (remote) => {
@@ -104,7 +108,7 @@ const userGet: ProgramCommand = {
 };
 
 const userList: ProgramCommand = {
-  spec: { name: "user list", summary: "Shows the names of all users.", words: [], options: ASKING_OPTIONS },
+  spec: { name: "user list", summary: "List all users.", words: [], options: ASKING_OPTIONS },
   run: (line, world) =>
     withRemote(line, world, async (remote) => {
       const { users } = await remote.call("etcdserverpb.Auth", "UserList", {});
@@ -114,7 +118,7 @@ const userList: ProgramCommand = {
 };
 
 const userGrantRole = accountsCommand(
-  { name: "user grant-role", summary: "Gives a user a role.", words: [{ name: "name" }, { name: "role" }] },
+  { name: "user grant-role", summary: "Grant a role to a user.", words: [{ name: "name" }, { name: "role" }] },
   async (remote, line) => {
     const [user, role] = [nameOf(line, "name"), nameOf(line, "role")];
     await remote.call("etcdserverpb.Auth", "UserGrantRole", { user, role });
@@ -123,7 +127,7 @@ const userGrantRole = accountsCommand(
 );
 
 const userRevokeRole = accountsCommand(
-  { name: "user revoke-role", summary: "Takes a role from a user.", words: [{ name: "name" }, { name: "role" }] },
+  { name: "user revoke-role", summary: "Revoke a role from a user.", words: [{ name: "name" }, { name: "role" }] },
   async (remote, line) => {
     const [user, role] = [nameOf(line, "name"), nameOf(line, "role")];
     await remote.call("etcdserverpb.Auth", "UserRevokeRole", { name: user, role });

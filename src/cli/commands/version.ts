@@ -1,4 +1,4 @@
-/** `version` prints the version of the program. */
+/** `version` prints the CLI's version. */
 import { ETCD_VERSION } from "../../api/versions.ts";
 import { OUTPUT_OPTION, printAnswer, type ProgramCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
@@ -7,7 +7,7 @@ import { VERSION } from "../../version.ts";
 export const version: ProgramCommand = {
   spec: {
     name: "version",
-    summary: "Shows the version of this program, and the version of etcd whose API it has.",
+    summary: "Print the d-engine version and the etcd API version that it implements.",
     words: [],
     options: [OUTPUT_OPTION],
   },
@@ -18,5 +18,5 @@ export const version: ProgramCommand = {
   },
 };
 
-/** The first line is for tools that look for an etcd. */
+/** The first line is for tools that probe for etcd. */
 export const versionText = (): string => `etcd Version: ${ETCD_VERSION}\nd-engine: ${VERSION}\nNode: ${process.version}\n`;

@@ -1,4 +1,4 @@
-/** `watch` prints the changes of a key or a range, and may run a command for each. */
+/** `watch` prints the changes to a key or range, optionally running a command for each. */
 import { decodeText } from "../../host/text.ts";
 import { spawn } from "node:child_process";
 import { isTokenRefused } from "../../api/refused-logins.ts";
@@ -11,19 +11,19 @@ import { jsonBytes, jsonPair, shown } from "../output.ts";
 import { pause } from "../pause.ts";
 import { REMOTE_OPTIONS, remoteOf, type Remote } from "../remote.ts";
 
-/** If the server is lost, the watch looks for another one for this long. */
+/** How long to keep reconnecting after the server is lost. */
 const RESUME_MS = 30_000;
 const RETRY_MS = 200;
 /**
- * Systems limit the environment of a process. A larger value is only on the standard input of the
- * command.
+ * Operating systems limit the size of the environment, so a larger value is passed only on the
+ * command's stdin.
  */
 const VARIABLE_BYTES_MAX = 65_536;
 
 export const watch: ProgramCommand = {
   spec: {
     name: "watch",
-    summary: "Shows each change when it happens, until a signal. If a command follows after --, it runs for each change.",
+    summary: "Watch keys and print each event until interrupted. A command given after -- is run for each event.",
     words: [
       { name: "key", optional: true },
       { name: "end", optional: true },
@@ -31,17 +31,17 @@ export const watch: ProgramCommand = {
     ],
     options: [
       ...RANGE_OPTIONS,
-      { name: "rev", kind: "number", value: "REVISION", help: "Begins with this revision. Default: the next change" },
-      { name: "prev-kv", kind: "flag", help: "Also shows each pair as it was before" },
-      { name: "count", kind: "number", help: "Ends after this many changes" },
+      { name: "rev", kind: "number", value: "REVISION", help: "Revision to start watching from. Default: the next change" },
+      { name: "prev-kv", kind: "flag", help: "Also print the previous key-value pair of each event" },
+      { name: "count", kind: "number", help: "Exit after this many events" },
       OUTPUT_OPTION,
       ...REMOTE_OPTIONS,
     ],
     notes: [
-      "The command gets the change as JSON on its standard input. Its environment has ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE (PUT or DELETE),",
-      "ETCD_WATCH_KEY and, for values of at most 64 KiB, ETCD_WATCH_VALUE. While the command runs, other changes wait.",
-      "If the server goes away, the watch goes on where it was, with another of --endpoints. If there is no other, it waits for the same server",
-      "for 30 seconds.",
+      "The command receives the event as JSON on standard input. Its environment contains ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE",
+      "(PUT or DELETE), ETCD_WATCH_KEY and, for values up to 64 KiB, ETCD_WATCH_VALUE. Later events wait until the command exits.",
+      "If the server becomes unavailable, the watch resumes where it left off on another of --endpoints. If there is no other",
+      "endpoint, it waits up to 30 seconds for the same server.",
     ],
   },
   run: async (line, world) => {
@@ -79,20 +79,17 @@ interface FollowingSettings {
   readonly countMax: number;
 }
 
-/** One watch. If its stream is lost, it continues on another one. */
+/** A watch that resumes on a new stream when its stream is lost. */
 class Following {
   readonly #remote: Remote;
   readonly #world: World;
   readonly #settings: FollowingSettings;
-  /** The revision with which the next stream begins. 0 means the present. */
+  /** Start revision of the next stream. 0 means now. */
   #next: number;
-  /**
-   * The revision of the last change that was shown, and how many changes of this revision were
-   * shown.
-   */
+  /** Revision of the last event printed, and how many of that revision's events were printed. */
   #shown: { readonly revision: number; count: number } = { revision: 0, count: 0 };
   #count = 0;
-  /** The time at which a server last answered, or undefined if none has. */
+  /** When a server last responded, or undefined if none has. */
   #heardAt: number | undefined;
 
   constructor(remote: Remote, world: World, settings: FollowingSettings) {
@@ -110,7 +107,7 @@ class Following {
         return await this.#stream();
       } catch (error) {
         const isGone = RpcError.is(error) && (error.code === GrpcStatus.UNAVAILABLE || error.code === GrpcStatus.CANCELLED);
-        // If no server was there from the beginning, the error is reported at once.
+        // Fail immediately if no server was ever reached.
         if (isGone && error.mayHaveRun) this.#heardAt ??= performance.now();
         if (!isGone || this.#heardAt === undefined || this.#world.signal.aborted) throw error;
         if (this.#heardAt !== heardAt) isTold = false;
@@ -119,7 +116,7 @@ class Following {
         if (!isTold) this.#world.say(`${error.message}: the watch ${where} when a server answers`);
         isTold = true;
         await pause(RETRY_MS, this.#world.signal);
-        // The 30 seconds begin when the server is lost.
+        // The 30 seconds count from when the server was lost.
         if (this.#heardAt !== heardAt) this.#heardAt = performance.now();
       }
     }
@@ -129,7 +126,7 @@ class Following {
     const { range, prevKv, json, command, countMax } = this.#settings;
     const request = { create_request: { ...range, start_revision: this.#next, prev_kv: prevKv, fragment: true } };
     const call = this.#remote.stream("etcdserverpb.Watch", "Watch", request, { signal: this.#world.signal, check: checkToken });
-    // A stream that begins within a large revision repeats the revision from its first change.
+    // A stream that resumes within a large revision replays it from its first event.
     let skip = this.#next === this.#shown.revision ? this.#shown.count : 0;
     for await (const answer of call) {
       if (answer.canceled) throw cancelled(answer);
@@ -147,8 +144,8 @@ class Following {
         this.#count += 1;
         if (this.#count >= countMax) return EXIT.done;
       }
-      // While a server catches up, its header has the newest revision, but the changes are old. So
-      // the last change decides where the watch continues.
+      // While the watch is catching up, the header has the latest revision but the events are
+      // older, so the last event determines where to resume.
       const last = answer.events.at(-1)?.kv?.mod_revision;
       if (last !== undefined) this.#next = answer.fragment ? last : last + 1;
       else if (!answer.created || this.#next === 0) this.#next = Math.max(this.#next, (answer.header?.revision ?? 0) + 1);
@@ -157,13 +154,13 @@ class Following {
   }
 }
 
-/** Throws if the watch is refused for its token, so that the command logs in again. */
+/** Throws if the watch was rejected because of its token, so that the command reauthenticates. */
 function checkToken({ canceled, cancel_reason: reason }: ProtoMessage<"etcdserverpb.WatchResponse">): void {
   const refusal = new RpcError(GrpcStatus.UNKNOWN, reasonOf(reason));
   if (canceled && isTokenRefused(refusal)) throw refusal;
 }
 
-/** The reason for a refusal begins with its code, as Go prints it. */
+/** Strips the status prefix that Go's error formatting adds to a cancel reason. */
 const reasonOf = (text: string): string => text.replace(/^rpc error: code = \w+ desc = /, "");
 
 function cancelled(answer: ProtoMessage<"etcdserverpb.WatchResponse">): ExitError {
@@ -193,10 +190,7 @@ function eventLine({ type, kv, prev_kv: before }: ProtoMessage<"mvccpb.Event">):
   return `${JSON.stringify({ kind: type === 1 ? "delete" : "put", revision: kv.mod_revision, ...pair, ...prevKv })}\n`;
 }
 
-/**
- * Runs the command for one change. Resolves when the command has ended. A failure is reported on
- * standard error.
- */
+/** Runs the command for one event and resolves when it exits. Failures are reported on stderr. */
 async function runFor(event: ProtoMessage<"mvccpb.Event">, command: readonly string[], world: World): Promise<void> {
   const { kv } = event;
   if (kv === undefined) return;
@@ -221,12 +215,12 @@ async function runFor(event: ProtoMessage<"mvccpb.Event">, command: readonly str
     };
     child.once("error", (error) => settle(`${file}: ${error.message}`));
     child.once("exit", (code, signal) => settle(code === 0 ? undefined : `${file} ended with ${signal ?? `code ${code}`}`));
-    // The command need not read its standard input.
+    // The command does not have to read its stdin.
     child.stdin.on("error", () => {});
     child.stdin.end(eventLine(event));
   });
 }
 
-/** A variable of the environment cannot contain a zero byte. */
+/** An environment variable cannot contain a NUL byte. */
 const variable = (bytes: Uint8Array): string =>
   bytes.includes(0) || decodeText(bytes) === undefined ? `0x${Buffer.from(bytes).toString("hex")}` : shown(bytes);

@@ -1,6 +1,6 @@
 /**
- * Tests the further conditions for certificates that the right authority has signed: allowed
- * names, and lists of revoked certificates.
+ * Tests the additional checks on certificates signed by a trusted CA: allowed names and certificate
+ * revocation lists (CRLs).
  */
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
@@ -17,7 +17,7 @@ import { revocationList } from "../test/revocation-list.ts";
 const SOON = { timeout: 120_000 };
 const LIFE_MS = 3_600_000;
 
-/** An authority, with the files of the certificates that it has signed. */
+/** A CA and the files of the certificates that it has issued. */
 class Authority {
   readonly directory: string;
   readonly pair: KeyPair;
@@ -36,7 +36,7 @@ class Authority {
     return file;
   }
 
-  /** Returns the certificate and the key as PEM, with the paths of their files. */
+  /** Returns the PEM certificate and key, and their file paths. */
   issue(name: string, kind: "server" | "client", hosts: readonly string[]): KeyPair & { readonly files: KeyPair } {
     const key = makeKey();
     const cert = makeCertificate({ name, kind, hosts, uris: [`spiffe://test/${name}`], lifeMs: LIFE_MS }, key, this.pair);
@@ -44,12 +44,12 @@ class Authority {
   }
 }
 
-/** Returns the server's status for /health, or undefined if the server ends the connection. */
+/** Returns the HTTP status of /health, or undefined if the server closes the connection. */
 type Ask = (client?: KeyPair) => Promise<number | undefined>;
 
 /**
- * Starts a server with TLS, and makes the clients `good` and `bad`. `ask` uses the port for
- * clients, and `askMetrics` the port for metrics.
+ * Starts a TLS server and creates the clients `good` and `bad`. `ask` uses the client port and
+ * `askMetrics` the metrics port.
  */
 async function open(context: TestContext, settings: (authority: Authority) => readonly string[]) {
   const authority = new Authority(context);
@@ -75,7 +75,7 @@ async function open(context: TestContext, settings: (authority: Authority) => re
   return { authority, clients, program, ask: at(address), askMetrics: at(`127.0.0.1:${port}`) };
 }
 
-test("with a trusted-ca-file clients show certificates, as with etcd", SOON, async (context) => {
+test("trusted-ca-file requires client certificates, as in etcd", SOON, async (context) => {
   const { clients, ask, askMetrics } = await open(context, () => []);
   for (const each of [ask, askMetrics]) assert.deepEqual([await each(clients.good), await each()], [200, undefined]);
 });
@@ -85,15 +85,15 @@ for (const [setting, value] of [
   ["client-cert-allowed-cn", "good"],
   ["client-cert-allowed-uri", "spiffe://test/good"],
 ] as const) {
-  test(`${setting} keeps other clients out, on every listener`, SOON, async (context) => {
+  test(`${setting} rejects other clients on every listener`, SOON, async (context) => {
     const { clients, ask, askMetrics } = await open(context, () => [`--${setting}`, value]);
-    // The requests are repeated because either of the two front ends may get them.
+    // Repeat the requests because either of the two server threads may receive them.
     for (const each of [askMetrics, ask, ask, ask, ask, ask])
       assert.deepEqual([await each(clients.good), await each(clients.bad), await each()], [200, undefined, undefined]);
   });
 }
 
-test("client-crl-file keeps revoked clients out, and is read again", SOON, async (context) => {
+test("client-crl-file rejects revoked clients and is reloaded", SOON, async (context) => {
   const { authority, clients, program, ask, askMetrics } = await open(context, (its) => [
     "--client-crl-file",
     its.write("crl.der", revocationList([], its.pair)),
@@ -102,7 +102,7 @@ test("client-crl-file keeps revoked clients out, and is read again", SOON, async
   authority.write("crl.der", revocationList([clients.bad.cert], authority.pair));
   program.child.kill("SIGHUP");
   await program.said(/certificates were reread/);
-  // The other front end reads the new file a moment later.
+  // The other server thread reloads the file slightly later.
   await sleep(500);
   const isKept = async (): Promise<void> => {
     for (const each of [askMetrics, ask, ask, ask, ask, ask])
@@ -115,7 +115,7 @@ test("client-crl-file keeps revoked clients out, and is read again", SOON, async
   await isKept();
 });
 
-test("a member whose certificate is revoked is kept out by the others, until the list lets it in", SOON, async (context) => {
+test("peers reject a member with a revoked certificate until it is removed from the CRL", SOON, async (context) => {
   const authority = new Authority(context);
   const names = ["n1", "n2", "n3"];
   const certificates = names.map((name) => authority.issue(name, "server", ["127.0.0.1"]));

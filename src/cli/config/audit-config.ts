@@ -1,9 +1,9 @@
-/** Turns settings into the option `audit` of Engine.open. */
+/** Maps settings to the `audit` option of Engine.open. */
 import type { AuditOptions, AuditRule } from "../../index.ts";
 import { usageError } from "../exit.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
-/** The list of a rule that each word of a setting adds to. */
+/** Maps each key in the setting to the rule list that it appends to. */
 const LISTS: ReadonlyMap<string, keyof AuditRule> = new Map([
   ["user", "users"],
   ["operation", "operations"],
@@ -11,20 +11,20 @@ const LISTS: ReadonlyMap<string, keyof AuditRule> = new Map([
   ["outcome", "outcomes"],
 ] as const);
 
-/** Returns undefined without audit-log. Throws ExitError (usage). */
+/** Returns undefined unless audit-log is set. Throws ExitError (usage). */
 export function auditOf(settings: SettingsReader): AuditOptions | undefined {
   const to = settings.text("audit-log");
   const omit = settings.list("audit-omit")?.map(ruleOf);
   const bufferBytesMax = settings.number("audit-buffer-bytes", { min: 64 << 10, max: 256 << 20 });
   const refusalsPerSecondMax = settings.number("audit-refusals-per-second", { min: 1 });
   if (to !== undefined) return { to, omit, bufferBytesMax, refusalsPerSecondMax };
-  // Without this error, somebody could believe that there is an audit log.
+  // Otherwise an operator could assume that audit logging is on.
   if ((omit ?? bufferBytesMax ?? refusalsPerSecondMax) !== undefined)
     throw usageError("a setting of the audit log is given: audit-log is needed too");
   return undefined;
 }
 
-/** Reads a rule such as "user=a&user=b&prefix=/c/". A "%26" stands for "&", and "%2C" for ",". */
+/** Parses a rule such as "user=a&user=b&prefix=/c/". "%26" escapes "&", and "%2C" escapes ",". */
 function ruleOf(text: string): AuditRule {
   const rule: Record<string, string[]> = {};
   for (const [word, value] of new URLSearchParams(text.replaceAll("+", "%2B"))) {

@@ -1,4 +1,4 @@
-/** Tests `--auto-tls` and `--peer-auto-tls` as the person who starts the server sees them. */
+/** Tests `--auto-tls` and `--peer-auto-tls` from the operator's point of view. */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync, statSync } from "node:fs";
 import path from "node:path";
@@ -8,7 +8,7 @@ import { Servers } from "../../server/test/servers.ts";
 import { startServer, temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/world.ts";
 
-test("auto-tls makes a certificate, which clients can trust, and uses it again", { timeout: 120_000 }, async (context) => {
+test("auto-tls generates and reuses a certificate that clients can trust", { timeout: 120_000 }, async (context) => {
   const directory = temporaryDirectory(context);
   const data = path.join(directory, "data");
   const [cert, key] = ["cert.pem", "key.pem"].map((name) => path.join(data, "fixtures", "client", name)) as [string, string];
@@ -38,7 +38,7 @@ test("auto-tls makes a certificate, which clients can trust, and uses it again",
 });
 
 test(
-  "members with peer-auto-tls find each other over TLS, and their logs warn that it does not keep strangers out",
+  "members with peer-auto-tls connect over TLS and warn that peers are not authenticated",
   { timeout: 120_000 },
   async (context) => {
     const servers = await Servers.start(context, "ours", 3, { tls: "members", flags: () => ["--peer-auto-tls"] });
@@ -47,7 +47,7 @@ test(
   },
 );
 
-test("a setting that is given with auto-tls has its effect, or is refused", async () => {
+test("a setting combined with auto-tls either takes effect or is rejected", async () => {
   const urls = ["--listen-client-urls", "https://127.0.0.1:0", "--listen-peer-urls", "https://127.0.0.1:2380"];
   const check = (...args: readonly string[]): ReturnType<typeof run> =>
     run(["config", "check", "--data-dir", "memory:", ...urls, ...args]);

@@ -1,6 +1,6 @@
 /**
- * The certificates that auto-tls and peer-auto-tls ask for. Reading the settings makes no files.
- * Only `serve` has the certificates made, and puts their files into the settings.
+ * Certificates for auto-tls and peer-auto-tls. Reading the settings creates no files: only `serve`
+ * generates the certificates and fills their paths into the settings.
  */
 import path from "node:path";
 import { parseAddress } from "../../host/address.ts";
@@ -9,15 +9,15 @@ import type { ListenUrl } from "./listen-urls.ts";
 import type { NodeConfig } from "./node-config.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
-/** Stands in the settings for a file that does not exist yet. */
+/** Placeholder for the path of a file that has yet to be generated. */
 export const TO_BE_MADE = "";
 
 const YEAR_MS: number = 365 * 86_400_000;
 const YEARS_MAX = 100;
 
 /**
- * Says whether the server must make its own certificate. As with etcd, a certificate that is given
- * wins.
+ * Returns whether the server must generate its own certificate. As in etcd, an explicit certificate
+ * takes precedence.
  */
 export function isOwnWanted(settings: SettingsReader, setting: string, file: string): boolean {
   if (!settings.flag(setting)) return false;
@@ -36,8 +36,8 @@ export function ownCertificateOf(
 }
 
 /**
- * Returns the settings with the files of the certificates. Missing certificates are made. `isKept`
- * says that they are kept in the data directory, to be used again.
+ * Returns the settings with the certificate files filled in, generating any that are missing. If
+ * `isKept`, they are stored in the data directory for reuse.
  */
 export async function withOwnCertificates(settings: NodeConfig, isKept: boolean): Promise<NodeConfig> {
   const { engine, serve, ownCertificates } = settings;

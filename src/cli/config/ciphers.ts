@@ -1,19 +1,13 @@
-/**
- * Translates the names of TLS ciphers. etcd's configuration has the names of Go, and Node.js has
- * those of OpenSSL.
- */
+/** Maps the Go cipher suite names of etcd's configuration to the OpenSSL names that Node.js uses. */
 import { getCiphers } from "node:tls";
 import { usageError } from "../exit.ts";
 
-/**
- * Go has no setting for these ciphers. They are always added, because Node.js would not speak TLS
- * 1.3 without them.
- */
+/** Not configurable in Go. They are always added, because Node.js disables TLS 1.3 without them. */
 const OF_TLS_1_3: readonly string[] = ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
 /**
- * Returns the list for node:tls. Throws ExitError (usage) for a cipher that this Node.js does not
- * have.
+ * Returns the cipher list for node:tls. Throws ExitError (usage) for a cipher that this Node.js
+ * does not support.
  */
 export function cipherList(names: readonly string[]): string {
   const known = new Set(getCiphers());

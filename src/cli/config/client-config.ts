@@ -1,7 +1,4 @@
-/**
- * Turns settings into the options of serve(): the listeners for clients and for metrics, and their
- * certificates.
- */
+/** Maps settings to the options of serve(): the client and metrics listeners and their certificates. */
 import type { ServeOptions, ServerTlsOptions } from "../../server/index.ts";
 import type { MetricsAccess } from "../../server/serve-options.ts";
 import type { OwnCertificate } from "../certificates/own-certificate.ts";
@@ -29,7 +26,7 @@ export function clientListeners(settings: SettingsReader): {
       listen: listen.map(({ url }) => url),
       advertise,
       tls,
-      // The log has already warned of URLs without TLS that other machines can reach.
+      // A warning has already been logged for plaintext URLs that other machines can reach.
       insecure: true,
       http: {
         allowedHosts: settings.list("allowed-hosts") ?? [],
@@ -73,8 +70,7 @@ function tlsOf(settings: SettingsReader, urls: readonly ListenUrl[]): ServerTlsO
   checkOneOf("client-cert-allowed-cn", certNames, "client-cert-allowed-hostname", certHosts);
   const secure = urls.find(({ isSecure }) => isSecure);
   if (secure === undefined) {
-    // Without this error, somebody could believe that the listener checks certificates when it
-    // does not.
+    // Otherwise an operator could wrongly assume that the listener verifies certificates.
     if (strictest !== undefined) throw usageError(`${strictest} is given, and no URL of listen-client-urls says https`);
     if (isOwn) settings.warn("auto-tls changes nothing: no URL of listen-client-urls says https");
     if (cert !== undefined) settings.warn("cert-file changes nothing: no URL of listen-client-urls says https");
@@ -91,7 +87,7 @@ function tlsOf(settings: SettingsReader, urls: readonly ListenUrl[]): ServerTlsO
     certHosts,
     certNames,
     certUris,
-    // As with etcd, trusted-ca-file alone is enough to refuse clients without a certificate.
+    // As in etcd, trusted-ca-file alone is enough to reject clients without a certificate.
     requireClientCert: ca === undefined ? undefined : true,
     ciphers: ciphers.length === 0 ? undefined : cipherList(ciphers),
     minVersion: versionOf(settings, "tls-min-version"),

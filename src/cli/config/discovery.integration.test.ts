@@ -1,4 +1,4 @@
-/** Tests members that find each other by SRV records in the DNS. */
+/** Tests member discovery through DNS SRV records. */
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
@@ -10,7 +10,7 @@ import { Program, temporaryDirectory } from "../test/processes.ts";
 
 const SOON = { timeout: 120_000 };
 
-/** Returns a function that runs the program with a name server that has these records. */
+/** Returns a function that runs the CLI against a DNS server with the given records. */
 async function programs(context: TestContext, records: SrvRecords): Promise<(...args: readonly string[]) => Program> {
   const server = await startNameServer(context, records);
   const directory = temporaryDirectory(context);
@@ -19,42 +19,38 @@ async function programs(context: TestContext, records: SrvRecords): Promise<(...
   return (...args) => new Program(context, args, { cwd: directory, environment: { NODE_OPTIONS: `--require ${preloaded}` } });
 }
 
-test(
-  "three members that know only a domain form a cluster, and a member restarts without asking the DNS",
-  SOON,
-  async (context) => {
-    const ports = await freePorts(3);
-    const known: Record<string, readonly (readonly [string, number])[]> = {
-      "_etcd-server-blue._tcp.example.com": ports.map((port) => ["localhost", port]),
-    };
-    const run = await programs(context, known);
-    const start = (port: number): Program =>
-      run(
-        ...[
-          "serve",
-          "--discovery-srv",
-          "example.com",
-          "--discovery-srv-name",
-          "blue",
-          "--data-dir",
-          `data-${port}`,
-          "--log-format",
-          "text",
-        ],
-        ...["--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `http://127.0.0.1:${port}`],
-      );
-    const isReady = /ready to serve client requests/;
-    const members = ports.map(start);
-    await Promise.all(members.map((member) => member.said(isReady)));
-    assert.match(members[0]!.stderr, /_etcd-server-blue\._tcp\.example\.com names 3 members: http:\/\/localhost:\d+, /);
-    members[0]!.child.kill("SIGKILL");
-    await members[0]!.ended;
-    delete known["_etcd-server-blue._tcp.example.com"];
-    await start(ports[0]!).said(isReady);
-  },
-);
+test("three members bootstrap from a domain name alone, and a member restarts without querying DNS", SOON, async (context) => {
+  const ports = await freePorts(3);
+  const known: Record<string, readonly (readonly [string, number])[]> = {
+    "_etcd-server-blue._tcp.example.com": ports.map((port) => ["localhost", port]),
+  };
+  const run = await programs(context, known);
+  const start = (port: number): Program =>
+    run(
+      ...[
+        "serve",
+        "--discovery-srv",
+        "example.com",
+        "--discovery-srv-name",
+        "blue",
+        "--data-dir",
+        `data-${port}`,
+        "--log-format",
+        "text",
+      ],
+      ...["--listen-client-urls", "http://127.0.0.1:0", "--listen-peer-urls", `http://127.0.0.1:${port}`],
+    );
+  const isReady = /ready to serve client requests/;
+  const members = ports.map(start);
+  await Promise.all(members.map((member) => member.said(isReady)));
+  assert.match(members[0]!.stderr, /_etcd-server-blue\._tcp\.example\.com names 3 members: http:\/\/localhost:\d+, /);
+  members[0]!.child.kill("SIGKILL");
+  await members[0]!.ended;
+  delete known["_etcd-server-blue._tcp.example.com"];
+  await start(ports[0]!).said(isReady);
+});
 
-test("members get the names of their hosts, and errors say what is missing in the DNS", SOON, async (context) => {
+test("members are named after their hosts, and errors identify missing DNS records", SOON, async (context) => {
   const run = await programs(context, {
     "_etcd-server._tcp.example.com": [
       ["infra1.example.com", 2380],

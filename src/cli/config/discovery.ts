@@ -1,9 +1,9 @@
 /**
- * Finds the members of a new cluster in the DNS, as etcd does. `discovery-srv` is the domain whose
- * SRV records name them. The result replaces `initial-cluster`.
+ * DNS discovery of a new cluster's members, as in etcd. `discovery-srv` is the domain whose SRV
+ * records list them, and the result takes the place of `initial-cluster`.
  *
- * All members must make the same list. So the name of each member comes from its host in the DNS,
- * whatever name it was given.
+ * All members must arrive at the same list, so each member's name is derived from its DNS host
+ * name, regardless of its configured name.
  */
 import { lookup, resolveSrv } from "node:dns/promises";
 import { parseAddress } from "../../host/address.ts";
@@ -12,7 +12,7 @@ import { parseListenUrl } from "./listen-urls.ts";
 import type { Config, Given, Remark } from "./load-config.ts";
 import { SettingsReader } from "./settings-reader.ts";
 
-/** The target of a record, without the dot at its end. */
+/** An SRV record's target, without the trailing dot. */
 interface Target {
   readonly host: string;
   readonly port: number;
@@ -23,7 +23,7 @@ export interface Discovered {
   readonly remarks: readonly Remark[];
 }
 
-/** The member to which a data directory belongs, and the list with which it was founded. */
+/** The member that owns a data directory, and the member list that it was bootstrapped with. */
 export interface Founded {
   readonly phase: string;
   readonly name: string;
@@ -31,8 +31,8 @@ export interface Founded {
 }
 
 /**
- * Returns the settings with the members from the DNS. If the data directory already belongs to a
- * member, the DNS is not asked, as with etcd, and the member keeps its identity. Rejects with an
+ * Returns the settings with the members discovered through DNS. As in etcd, discovery is skipped if
+ * the data directory already belongs to a member, which keeps its identity. Rejects with an
  * ExitError.
  */
 export async function withDiscovered(config: Config, founded: Founded | undefined): Promise<Discovered> {
@@ -91,10 +91,7 @@ function changed(config: Config, values: Readonly<Record<string, Given["value"]>
   ]);
 }
 
-/**
- * Returns the targets in an order that is the same for all members. A name server may return them
- * in any order.
- */
+/** Returns the targets sorted, so that all members agree whatever order the name server uses. */
 async function targetsOf(record: string): Promise<readonly Target[]> {
   try {
     const found = await resolveSrv(record);
@@ -110,8 +107,8 @@ async function targetsOf(record: string): Promise<readonly Target[]> {
 }
 
 /**
- * Returns a name for each target. For infra0.example.com that is infra0, if no other target has
- * this name. Otherwise it is the host, or the host with its port.
+ * Names each target by its first label (infra0 for infra0.example.com) if those are unique, and
+ * otherwise by its host, or host and port.
  */
 function namesOf(targets: readonly Target[]): readonly string[] {
   const kinds: readonly ((target: Target) => string)[] = [({ host }) => host.split(".")[0]!, ({ host }) => host];
@@ -123,8 +120,8 @@ function namesOf(targets: readonly Target[]): readonly string[] {
 }
 
 /**
- * Returns the place of this member among the targets. It is found by its host name and port, or by
- * an address that both have.
+ * Returns this member's index among the targets, matched by host name and port or else by resolved
+ * address.
  */
 async function ownPlace(settings: SettingsReader, targets: readonly Target[]): Promise<number | undefined> {
   const [setting, urls] = ["initial-advertise-peer-urls", "listen-peer-urls"]
@@ -139,7 +136,7 @@ async function ownPlace(settings: SettingsReader, targets: readonly Target[]): P
   return found < 0 ? undefined : found;
 }
 
-/** Returns no addresses if the name is not known yet. */
+/** Returns an empty list if the name does not resolve yet. */
 async function addressesOf({ host, port }: Target): Promise<readonly string[]> {
   try {
     return (await lookup(host, { all: true })).map(({ address }) => `${address} ${port}`);

@@ -1,9 +1,9 @@
-/** Recognises a command line that was written for etcd. */
+/** Recognizes a command line that was written for etcd. */
 import { SETTINGS } from "./settings.ts";
 
 /**
- * Command lines for etcd, such as `etcd --name n1`, name no command. If the first option is a
- * setting of the server, `serve` is meant.
+ * An etcd command line, such as `etcd --name n1`, has no subcommand. If the first option is a
+ * server setting, `serve` is implied.
  */
 export function isEtcdsCommandLine(first: string): boolean {
   const [, name] = /^--?([^=]+)/.exec(first) ?? [];

@@ -1,4 +1,4 @@
-/** Reads the URLs of listeners in etcd's settings. */
+/** Parses the listener URLs in etcd's settings. */
 import { isLoopback, parseAddress } from "../../host/address.ts";
 import { usageError } from "../exit.ts";
 import type { SettingsReader } from "./settings-reader.ts";
@@ -8,14 +8,14 @@ export type Scheme = "http" | "https" | "unix" | "unixs";
 export interface ListenUrl {
   readonly url: string;
   readonly scheme: Scheme;
-  /** "host:port", or the path of a socket in the file system. */
+  /** "host:port", or the path of a Unix domain socket. */
   readonly place: string;
   readonly isSecure: boolean;
 }
 
 /**
- * Reads a URL with a host and a port, or with a path. As with etcd, everything after `unix://` is
- * the path: unix://name is relative, and unix:///run/name is absolute. Throws ExitError (usage).
+ * Parses a URL with either a host and port or a path. As in etcd, everything after `unix://` is the
+ * path: unix://name is relative and unix:///run/name is absolute. Throws ExitError (usage).
  */
 export function parseListenUrl(url: string, setting: string): ListenUrl {
   const [, scheme, rest = ""] = /^(https?|unixs?):\/\/(.*)$/s.exec(url) ?? [];
@@ -31,13 +31,13 @@ export function parseListenUrl(url: string, setting: string): ListenUrl {
   return { url, scheme: scheme as Scheme, place, isSecure };
 }
 
-/** Says whether other machines can reach the listener without TLS. */
+/** Returns whether other machines can reach the listener without TLS. */
 export function isOpen({ scheme, place }: ListenUrl): boolean {
   return scheme === "http" && !isLoopback(parseAddress(place)?.host ?? "");
 }
 
 /**
- * Warns of listeners that let every other machine do everything. It is only a warning, because
+ * Warns about listeners that give other machines unrestricted access. It is only a warning because
  * etcd's own examples use http://0.0.0.0.
  */
 export function warnOfOpen(settings: SettingsReader, setting: string, urls: readonly ListenUrl[]): void {

@@ -1,7 +1,4 @@
-/**
- * Tests the settings: their sources, which source wins, which values are refused, and what each
- * setting does.
- */
+/** Tests settings: their sources, precedence, validation and effects. */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -30,7 +27,7 @@ function file(extension: string, text: string): string {
 type Environment = Readonly<Record<string, string>>;
 const load = (args: readonly string[], environment: Environment = {}): ReturnType<typeof loadConfig> =>
   loadConfig(parseCommandLine(serve.spec, args), environment);
-/** Leaves out the options that are undefined, because that means the same. */
+/** Drops undefined options, which are equivalent to absent ones. */
 const given = (options: unknown): unknown =>
   typeof options !== "object" || options === null || Array.isArray(options)
     ? options
@@ -48,7 +45,7 @@ const refused = (args: readonly string[], message: RegExp, environment: Environm
     },
   );
 
-test("later sources win: default, file, ETCD_ variables, D_ENGINE_ variables, flags", () => {
+test("precedence increases from default to file, ETCD_ variables, D_ENGINE_ variables and flags", () => {
   const yaml = file("yml", "name: from-file\ndata-dir: from-file\nmax-txn-ops: 200\nclient-cert-auth: true\n");
   const name = (args: readonly string[], environment?: Environment): unknown => load(args, environment).config.get("name");
   const given = ["--config-file", yaml];
@@ -65,7 +62,7 @@ test("later sources win: default, file, ETCD_ variables, D_ENGINE_ variables, fl
   assert.equal(load([], { ETCD_CONFIG_FILE: yaml }).config.get("name")?.value, "from-file");
 });
 
-test("an unknown key in a file is refused, and an unknown variable only causes a warning, because it may belong to another program", () => {
+test("an unknown key in a file is rejected, but an unknown variable only warns because another program may own it", () => {
   refused(["--config-file", file("yml", "nmae: n1\n")], /unknown setting nmae; did you mean name\?/);
   refused(["--config-file", file("toml", 'dta-dir = "x"\n')], /unknown setting dta-dir; did you mean data-dir\?/);
   refused(
@@ -87,7 +84,7 @@ test("an unknown key in a file is refused, and an unknown variable only causes a
   ]);
 });
 
-test("a missing or invalid file is refused, and the error names it", () => {
+test("a missing or invalid file is rejected with its name in the error", () => {
   refused(["--config-file", path.join(directory, "absent.yml")], /absent\.yml cannot be read: ENOENT/);
   refused(["--config-file", file("yml", "a: b: c\n")], /c\d+\.yml/);
   refused(["--config-file", file("yml", "- a\n- b\n")], /settings are needed/);
@@ -98,7 +95,7 @@ test("a missing or invalid file is refused, and the error names it", () => {
   assert.equal(load(["--config-file", file("yml", "")]).config.get("name")?.value, "default", "an empty file has no effect");
 });
 
-test("the same settings in TOML and in YAML have the same effect", () => {
+test("TOML and YAML files are equivalent", () => {
   const toml = file(
     "toml",
     'name = "n1"\nheartbeat-interval = "200ms"\nelection-timeout = 2000\nlisten-client-urls = ["http://127.0.0.1:1", "http://127.0.0.1:2"]\n',
@@ -113,7 +110,7 @@ test("the same settings in TOML and in YAML have the same effect", () => {
   assert.deepEqual([first.engine.heartbeatMs, first.engine.electionTimeoutMs], [200, 2000]);
 });
 
-test("durations are written as in Go", () => {
+test("durations use Go syntax", () => {
   assert.deepEqual(
     ["300ms", "5s", "1h30m", "1.5h", "0s", "250us", "250µs", "500000ns", "1s500ms"].map((text) => durationMs(text, "x")),
     [300, 5_000, 5_400_000, 5_400_000, 0, 0.25, 0.25, 0.5, 1_500],
@@ -122,9 +119,7 @@ test("durations are written as in Go", () => {
     assert.throws(() => durationMs(text, "x"), /x needs a time such as/, text);
 });
 
-/**
- * The settings of etcd's own example of a file (etcd.conf.yml.sample of 3.7), with their values.
- */
+/** The settings and values in etcd's sample configuration file (etcd.conf.yml.sample from 3.7). */
 const ETCDS_FILE = `
 name: 'default'
 data-dir:
@@ -173,7 +168,7 @@ tls-max-version: 'TLS1.3'
 /** The defaults of replace-after, remove-after and priority. */
 const PEER_DEFAULTS = { replaceAfterMs: 600_000, removeAfterMs: 86_400_000, priority: 0 };
 
-test("a server starts with etcd's own example of a configuration file", () => {
+test("a server starts with etcd's sample configuration file", () => {
   const settings = node(["--config-file", file("yml", ETCDS_FILE)]);
   assert.equal(settings.engine.name, "default");
   assert.equal(settings.engine.dataDir, "data");
@@ -189,25 +184,25 @@ test("a server starts with etcd's own example of a configuration file", () => {
   assert.equal(settings.logLevel, "debug");
 });
 
-test("a duration without a unit is in nanoseconds in a file, as with etcd, and is refused on the command line", () => {
+test("a unitless duration means nanoseconds in a file, as in etcd, and is rejected on the command line", () => {
   const progressMs = (text: string): unknown =>
     node(["--config-file", file("yml", `watch-progress-notify-interval: ${text}\n`)]).serve.watchProgressNotifyMs;
   assert.deepEqual(["5000000000", "5s", "5000ms", "0"].map(progressMs), [5_000, 5_000, 5_000, undefined]);
   refused(["--config-file", file("yml", 'watch-progress-notify-interval: "5000000000"\n')], /needs a time such as/);
   refused(["--watch-progress-notify-interval", "5000"], /--watch-progress-notify-interval needs a time such as 300ms/);
   refused([], /ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL needs a time/, { ETCD_WATCH_PROGRESS_NOTIFY_INTERVAL: "5000" });
-  // etcd's heartbeat and election timeout are numbers of milliseconds in every source.
+  // etcd's heartbeat interval and election timeout are in milliseconds in every source.
   assert.equal(node(["--config-file", file("yml", "election-timeout: 2000\n")]).engine.electionTimeoutMs, 2_000);
 });
 
-test("members with different names that start in one directory have different data directories", () => {
+test("differently named members started in one directory get different data directories", () => {
   assert.deepEqual(
     [[], ["--name", "infra1"], ["--name", "a/b"], ["--name", "n1", "--data-dir", "d"]].map((args) => node(args).engine.dataDir),
     ["data", "data-infra1", "data-a_b", "d"],
   );
 });
 
-test("the allowed names of certificates can be set as in etcd's files", () => {
+test("allowed certificate names can be set as in etcd's configuration files", () => {
   const tls = "cert-file: c\n  key-file: k\n  trusted-ca-file: t\n  allowed-";
   const text = `listen-client-urls: https://a:1\nlisten-peer-urls: https://a:2\nclient-transport-security:\n  ${tls}cn: [a, b]`;
   const { serve: options, engine } = node([
@@ -217,7 +212,7 @@ test("the allowed names of certificates can be set as in etcd's files", () => {
   assert.deepEqual([options.tls?.certNames, engine.peer?.tls?.certHosts], [["a", "b"], ["c"]]);
 });
 
-test("sockets in the file system are written as with etcd, and need certificates only as unixs", () => {
+test("Unix sockets use etcd's URL syntax, and only unixs requires certificates", () => {
   const urls = "unix:///run/d.sock,unix://d.sock:1,http://127.0.0.1:1";
   assert.deepEqual(node(["--listen-client-urls", urls]).serve.listen, urls.split(","));
   refused(["--listen-client-urls", "unixs:///run/d.sock"], /unixs:\/\/\/run\/d.sock needs cert-file and key-file/);
@@ -225,7 +220,7 @@ test("sockets in the file system are written as with etcd, and need certificates
   assert.deepEqual(node(["--advertise-client-urls", "unix:///run/d.sock"]).serve.advertise, ["unix:///run/d.sock"]);
 });
 
-test("a setting of etcd that this server cannot follow is refused, and not ignored", () => {
+test("an unsupported etcd setting is rejected rather than ignored", () => {
   for (const [line, message] of [
     [
       "discovery: https://discovery.etcd.io/x",
@@ -239,7 +234,7 @@ test("a setting of etcd that this server cannot follow is refused, and not ignor
 const httpOf = ({ serve: { http } }: NodeConfig): unknown => http;
 
 /**
- * For each setting: a value, and the place where its effect is seen. A setting without effect has
+ * For each setting, a sample value and where to observe its effect. Settings without an effect have
  * a reason instead.
  */
 const EFFECTS: Readonly<
@@ -522,13 +517,13 @@ const EFFECTS: Readonly<
   ),
 };
 
-/** The effect of these settings depends on the DNS. discovery.integration.test.ts tests them. */
+/** Settings that depend on DNS, covered by discovery.integration.test.ts. */
 const WITH_DNS: ReadonlySet<string> = new Set(["discovery-srv", "discovery-srv-name"]);
 
 for (const setting of SETTINGS.filter((each) => !WITH_DNS.has(each.name))) {
   const { name, kind, without, usual = [], isStrict } = setting;
   if (without === undefined) {
-    test(`${name} has its effect`, () => {
+    test(`${name} takes effect`, () => {
       const effect = EFFECTS[name];
       assert.ok(effect !== undefined, "the table above must have a line for it");
       const [args, see, expected] = effect;
@@ -536,7 +531,7 @@ for (const setting of SETTINGS.filter((each) => !WITH_DNS.has(each.name))) {
       assert.deepEqual(given(see(node(args))), expected);
     });
   } else {
-    test(`${name} changes nothing, or is refused`, () => {
+    test(`${name} is ignored or rejected`, () => {
       const variable = environmentNames(setting)[1] ?? "";
       for (const value of usual)
         assert.deepEqual(load([], { [variable]: value }).remarks, [], `${value} is what this server does anyway`);
@@ -553,7 +548,7 @@ for (const setting of SETTINGS.filter((each) => !WITH_DNS.has(each.name))) {
   }
 }
 
-test("every flag of etcd 3.4 to 3.7 is known, and takes a value if it does so with etcd", () => {
+test("every flag of etcd 3.4 to 3.7 is recognized, and takes a value if it does in etcd", () => {
   const options = new Map(serve.spec.options.map((option) => [option.name, option]));
   const kinds: Readonly<Record<EtcdFlag["kind"], readonly string[]>> = {
     flag: ["flag"],
@@ -572,7 +567,7 @@ test("every flag of etcd 3.4 to 3.7 is known, and takes a value if it does so wi
   }
 });
 
-/** The defaults that differ from those of the newest etcd, with the reason. */
+/** Defaults that differ from the latest etcd, with reasons. */
 const OTHER_DEFAULTS: Readonly<Record<string, string>> = {
   "auto-compaction-retention": "history is bounded by default",
   "grpc-keepalive-interval": "a client that has vanished is noticed sooner",
@@ -591,7 +586,7 @@ const OTHER_DEFAULTS: Readonly<Record<string, string>> = {
   "watch-progress-notify-interval": "0s means the same with etcd",
 };
 
-test("all defaults are the same as etcd's, except for those in this list", () => {
+test("all defaults match etcd's, apart from the listed exceptions", () => {
   const { config } = load([]);
   const parsed = (name: string, text: string): unknown =>
     load([`--${name}=${text}`]).config.get(settingNamed(name)?.name ?? name)?.value;
@@ -606,7 +601,7 @@ test("all defaults are the same as etcd's, except for those in this list", () =>
   assert.deepEqual(other.toSorted(), Object.keys(OTHER_DEFAULTS).toSorted());
 });
 
-test("settings that contradict each other are refused", () => {
+test("contradictory settings are rejected", () => {
   refused(["--listen-client-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 needs cert-file and key-file/);
   refused(["--listen-metrics-urls", "https://127.0.0.1:1"], /https:\/\/127.0.0.1:1 needs cert-file and key-file/);
   refused(["--cert-file", "c"], /cert-file is given: key-file is needed too/);
@@ -658,7 +653,7 @@ const remarksOf = (...args: readonly string[]): string =>
     .remarks.map(({ level, text }) => `${level} ${text}`)
     .join("\n");
 
-test("limits beyond what this server can do are lowered, with a warning", () => {
+test("limits above the supported maximum are clamped with a warning", () => {
   for (const [name, asked, used] of [
     ["quota-backend-bytes", "8589934592", "4294967296"],
     ["max-txn-ops", "100000", "10000"],
@@ -677,7 +672,7 @@ test("limits beyond what this server can do are lowered, with a warning", () => 
   );
 });
 
-test("a listener that other machines reach without TLS is served, with a warning", () => {
+test("a remotely reachable listener without TLS is served with a warning", () => {
   assert.match(
     remarksOf("--listen-client-urls", "http://0.0.0.0:1,http://127.0.0.1:2"),
     /^warn listen-client-urls is http:\/\/0.0.0.0:1, without TLS: every/,
@@ -689,7 +684,7 @@ test("a listener that other machines reach without TLS is served, with a warning
   assert.equal(remarksOf("--listen-client-urls", "http://localhost:1,unix:///run/d"), "");
 });
 
-test("a certificate that no listener uses causes a warning", () => {
+test("an unused certificate causes a warning", () => {
   assert.match(
     remarksOf("--cert-file", "c", "--key-file", "k"),
     /^warn cert-file changes nothing: no URL of listen-client-urls says https$/,
@@ -698,7 +693,7 @@ test("a certificate that no listener uses causes a warning", () => {
   assert.match(remarksOf(...peer), /^warn peer-cert-file protects nothing yet/);
 });
 
-test("members that dial with client certificates get a warning if clients have certificates of the same authority", () => {
+test("dialing peers with client certificates causes a warning if clients share the same CA", () => {
   const own = ["--peer-cert-file", "c", "--peer-key-file", "k", "--peer-client-cert-file", "cc", "--peer-client-key-file", "ck"];
   const args = ["--listen-peer-urls", "https://a:1", ...own, "--peer-trusted-ca-file", "members.pem", "--trusted-ca-file"];
   const clients = ["--cert-file", "c", "--key-file", "k", "--listen-client-urls", "https://a:2"];
@@ -710,13 +705,13 @@ test("members that dial with client certificates get a warning if clients have c
   assert.equal(remarksOf(...args, "members.pem", ...clients, "--peer-cert-allowed-cn", "n1"), "");
 });
 
-test("a server can listen with http and with https at the same time", () => {
+test("a server can listen on both http and https", () => {
   const urls = "https://0.0.0.0:1,http://127.0.0.1:2";
   const { serve: options } = node(["--listen-client-urls", urls, "--cert-file", "c", "--key-file", "k"]);
   assert.deepEqual([options.listen, options.tls?.cert], [urls.split(","), "c"]);
 });
 
-test("the command on etcd's release pages starts a single member that others can reach", () => {
+test("the command from etcd's release pages starts a single, externally reachable member", () => {
   const url = "http://0.0.0.0:2380";
   const args = [
     "--name",
@@ -737,7 +732,7 @@ test("a retention of 0 keeps all history", () => {
   assert.equal(node(["--auto-compaction-retention", "0"]).engine.history, "forever");
 });
 
-test("config print shows a configuration file that gives the same settings", async () => {
+test("config print emits a configuration file that reproduces the settings", async () => {
   const args = [
     "--name",
     "a: b",
@@ -760,7 +755,7 @@ test("config print shows a configuration file that gives the same settings", asy
   assert.deepEqual(parsed["listen-metrics-urls"], ["http://127.0.0.1:1", "http://127.0.0.1:2"]);
 });
 
-test("config check prints ok, or what is wrong", async () => {
+test("config check prints ok or the error", async () => {
   assert.deepEqual(await run(["config", "check"]).then(({ code, stdout }) => [code, stdout]), [EXIT.done, "ok\n"]);
   const wrong = await run(["config", "check", "--cert-file", "c"]);
   assert.equal(wrong.code, EXIT.usage);

@@ -1,6 +1,6 @@
 /**
- * Collects the settings from a file, the environment and the flags. The later source wins. This
- * file knows the types of the settings, but not their meaning.
+ * Merges settings from a file, the environment and flags, in increasing order of precedence. This
+ * module knows the settings' types but not their meaning.
  */
 import { readFileSync, statSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -20,16 +20,16 @@ export interface Given {
   readonly source: string;
 }
 
-/** The settings by name. A setting that nobody has set has its default, or is absent. */
+/** Settings by name. An unset setting has its default or is absent. */
 export type Config = ReadonlyMap<string, Given>;
 
-/** Something about the settings that the person who starts the server should know. */
+/** A notice about the settings, for the operator. */
 export interface Remark {
   readonly level: "info" | "warn";
   readonly text: string;
 }
 
-/** Variables that begin as ours or etcd's do, but are no settings of a server. */
+/** Variables with our prefix or etcd's that are not server settings. */
 const OTHER_NAMES = new Set([
   "D_ENGINE_CONFIG_FILE",
   "D_ENGINE_ENDPOINTS",
@@ -47,8 +47,8 @@ export const DEFAULT = "default";
 const NANOSECONDS_IN_MS = 1e6;
 
 /**
- * Throws ExitError (usage), and names the source of the wrong value. An empty value counts as not
- * given, in every source.
+ * Throws ExitError (usage), naming the source of the invalid value. In every source, an empty value
+ * counts as unset.
  */
 export function loadConfig(
   line: CommandLine,
@@ -60,7 +60,7 @@ export function loadConfig(
       config.set(setting.name, { value: fromText(setting, String(setting.otherwise), setting.name), source: DEFAULT });
   const file = line.text("config-file") ?? environment["D_ENGINE_CONFIG_FILE"] ?? environment["ETCD_CONFIG_FILE"];
   if (file !== undefined) readConfigFile(file, config);
-  // The variables of this program come last, so that they win over etcd's.
+  // Our variables come last so that they override etcd's.
   for (const prefix of ["ETCD_", "D_ENGINE_"]) {
     for (const setting of SETTINGS) {
       for (const name of environmentNames(setting)) {
@@ -82,8 +82,8 @@ export function loadConfig(
 }
 
 /**
- * Returns a directory for this member alone. etcd's Procfile, for example, starts several members
- * in one directory.
+ * Returns a per-member default directory, because setups such as etcd's Procfile start several
+ * members in one working directory.
  */
 function ownDirectory(name: string): string {
   return name === DEFAULT ? "data" : `data-${name.replaceAll(/[/\\]/g, "_")}`;
@@ -101,7 +101,7 @@ function unknownVariables(environment: Readonly<Record<string, string | undefine
   });
 }
 
-/** Returns one remark for each reason, with the settings that change nothing for that reason. */
+/** Returns notices about settings that have no effect, grouped by reason. */
 function idleSettings(config: Config): readonly Remark[] {
   const names = new Map<string, string[]>();
   for (const [name, { value, source }] of config) {
@@ -115,9 +115,7 @@ function idleSettings(config: Config): readonly Remark[] {
   }));
 }
 
-/**
- * Says whether a setting without effect has a value that describes what this server does anyway.
- */
+/** Returns whether an ignored setting's value matches what this server does anyway. */
 function isUsual({ kind, usual = [] }: Setting, text: string): boolean {
   return text === "" || usual.includes(kind === "flag" ? String(flagValue(text)) : text);
 }
@@ -144,13 +142,16 @@ function readConfigFile(file: string, config: Map<string, Given>): void {
       );
       throw usageError(`${file}: unknown setting ${name}${near === undefined ? "" : `; did you mean ${near}?`}`);
     }
-    // etcd's own example has settings without a value, such as "discovery:".
+    // etcd's sample configuration has settings without a value, such as "discovery:".
     if (value === null || value === "") continue;
     config.set(setting.name, { value: fromFile(setting, value, `${file}: ${name}`), source });
   }
 }
 
-/** The sections of etcd's files, with a function that finds the setting for a name in them. */
+/**
+ * The nested sections of etcd's configuration file, each with a function that maps its keys to
+ * setting names.
+ */
 const SECTIONS: Readonly<Record<string, (name: string) => string>> = {
   "client-transport-security": (name) => (name.startsWith("allowed-") ? `client-cert-${name}` : name),
   "peer-transport-security": (name) => (name.startsWith("allowed-") ? `peer-cert-${name}` : `peer-${name}`),
@@ -170,7 +171,7 @@ function flattened(file: Record<string, unknown>): readonly (readonly [string, u
 function fromFile(setting: Setting, value: unknown, where: string): SettingValue {
   if (Array.isArray(value) && value.every((each) => typeof each === "string"))
     return setting.kind === "list" ? value : fromText(setting, value.join(","), where);
-  // Where Go expects a duration, it reads a bare number as nanoseconds.
+  // Go reads a bare number as nanoseconds where it expects a duration.
   if (setting.kind === "duration" && typeof value === "number" && value >= 0) return value / NANOSECONDS_IN_MS;
   if (typeof value === "number" || typeof value === "string" || typeof value === "boolean")
     return fromText(setting, String(value), where);
@@ -211,8 +212,8 @@ function fromText(setting: Setting, given: string, where: string): SettingValue 
 }
 
 /**
- * Parses TOML or YAML. Throws ExitError (usage). The parser is loaded only here, because most
- * servers have no file, and `yaml` alone has more than 70 modules.
+ * Parses TOML or YAML. Throws ExitError (usage). The parser is loaded lazily, because most servers
+ * have no configuration file and `yaml` alone has more than 70 modules.
  */
 function parseFile(file: string, text: string): unknown {
   const load = createRequire(import.meta.url);

@@ -1,6 +1,4 @@
-/**
- * Turns settings into the option `auth` of serve(): tokens, passwords, and users by certificate.
- */
+/** Maps settings to the `auth` option of serve(): tokens, passwords and certificate users. */
 import { TOKEN_TTLS, type AuthOptions, type OidcOptions } from "../../api/logins/login-options.ts";
 import type { SignedTokenOptions } from "../../api/logins/token-keys.ts";
 import { BCRYPT_COSTS } from "../../client/auth/passwords.ts";
@@ -19,7 +17,7 @@ export function authOptionsOf(settings: SettingsReader): AuthOptions {
     ...tokensOf(settings),
     oidc: oidcOf(settings),
     bcryptCost: costOf(settings),
-    // As with etcd, trusted-ca-file alone lets certificates in, and makes none of them a user.
+    // As in etcd, trusted-ca-file alone admits client certificates but does not map them to users.
     certificateUser: certificateUser ?? (settings.flag("client-cert-auth") ? "cn" : "none"),
     endStreamsWithToken: settings.flag("auth-token-ends-streams"),
   };
@@ -28,7 +26,7 @@ export function authOptionsOf(settings: SettingsReader): AuthOptions {
 function tokensOf(settings: SettingsReader): Pick<AuthOptions, "signedTokens" | "tokenTtlMs"> {
   const [kind, ...pairs] = (settings.text("auth-token") ?? "simple").split(",");
   if (kind === "simple") {
-    // 0 means the default, as with etcd.
+    // As in etcd, 0 means the default.
     const seconds = settings.number("auth-token-ttl", { max: TOKEN_TTLS.max / 1_000 }) ?? 0;
     return { tokenTtlMs: seconds === 0 ? undefined : seconds * 1_000 };
   }
@@ -51,7 +49,7 @@ function tokensOf(settings: SettingsReader): Pick<AuthOptions, "signedTokens" | 
   };
 }
 
-/** A cost that bcrypt does not know means the default, as with etcd. */
+/** As in etcd, an out-of-range cost falls back to the default. */
 function costOf(settings: SettingsReader): number {
   const { min, max, usual } = BCRYPT_COSTS;
   const cost = settings.number("bcrypt-cost") ?? usual;

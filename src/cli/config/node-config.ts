@@ -1,4 +1,4 @@
-/** Turns settings into the options of Engine.open and serve(). */
+/** Maps settings to the options of Engine.open and serve(). */
 import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limits.ts";
 import type { EngineOptions, HistoryOptions } from "../../client/options/engine-options.ts";
 import { WATCHERS_CEILING } from "../../client/options/memory-bounds.ts";
@@ -18,40 +18,41 @@ import { SettingsReader } from "./settings-reader.ts";
 export interface NodeConfig {
   readonly engine: EngineOptions;
   readonly serve: ServeOptions;
-  /**
-   * The listeners that serve only metrics. They have the form of the option `listen` of serve().
-   */
+  /** Metrics-only listeners, in the format of serve()'s `listen` option. */
   readonly metrics: readonly string[];
   readonly logLevel: "debug" | "info" | "warn" | "error";
   readonly logFormat: "text" | "json" | undefined;
   readonly logOutputs: readonly string[];
-  /** The member must already have data. It is an error if there are none. */
+  /** Whether the member must already have data. */
   readonly wantsData: boolean;
-  /** The member leaves its cluster before it stops at a signal. */
+  /** Whether the member leaves its cluster when a signal stops it. */
   readonly leavesOnStop: boolean;
-  /** A new cluster of one is made from the data of this member, unless that was done before. */
+  /**
+   * Whether to start a new single-member cluster from this member's data, unless that has already
+   * been done.
+   */
   readonly forcesNewCluster: boolean;
-  /** The members that initial-cluster names. */
+  /** The members listed in initial-cluster. */
   readonly members: MemberAddressList | undefined;
-  /** The certificates that must still be made (config/auto-tls.ts). */
+  /** Certificates that have yet to be generated (config/auto-tls.ts). */
   readonly ownCertificates: readonly OwnCertificate[];
   readonly remarks: readonly Remark[];
 }
 
 const HOUR_MS = 3_600_000;
-/** A message may be this much larger than the largest request in it. etcd counts the same. */
+/** Allowed message overhead on top of the maximum request size, the same as in etcd. */
 const ENVELOPE_BYTES = 524_288;
 
 /**
- * Throws ExitError (usage) if settings contradict each other. `isFounded` says that the data
- * directory already belongs to a member. Then initial-cluster is ignored, as with etcd.
+ * Throws ExitError (usage) if settings conflict. `isFounded` means that the data directory already
+ * belongs to a member, in which case initial-cluster is ignored, as in etcd.
  */
 export function nodeConfig(config: Config, isFounded = false): NodeConfig {
   const settings = new SettingsReader(config);
   const name = settings.text("name") ?? "";
   const wantsData = settings.text("initial-cluster-state") === "existing";
   const listed = settings.text("initial-cluster");
-  // `etcdctl member add` also lists members that have not started, and they have no name yet.
+  // `etcdctl member add` also lists unstarted members, which have no name yet.
   const list = isFounded || wantsData ? listed?.replace(/(^|,)\s*=[^,]*/g, "").replace(/^,/, "") : listed;
   const members = isFounded ? membersOf(list) : bootstrapOf(list, name);
   const { peer, ownCertificate: ownOfPeer } = peerOf(settings, members);
@@ -70,7 +71,7 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
       dataDir: settings.text("data-dir") ?? "",
       name,
       peer,
-      // A member that was founded knows its list. The setting may have changed since.
+      // A bootstrapped member uses its stored list, since the setting may have changed.
       bootstrap: peer === undefined || isFounded || wantsData || join !== undefined ? undefined : members,
       bootstrapToken: settings.text("initial-cluster-token") || undefined,
       join,
@@ -113,21 +114,21 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
   };
 }
 
-/** 0 means the default, and a negative number means no quota, as with etcd. */
+/** As in etcd, 0 means the default and a negative number disables the quota. */
 function quotaOf(settings: SettingsReader): number | undefined {
   const quota = settings.number("quota-backend-bytes", { min: Number.MIN_SAFE_INTEGER, max: DATA_BYTES_MAX }) ?? 0;
   return quota === 0 ? undefined : quota < 0 ? DATA_BYTES_MAX : quota;
 }
 
-/** 0 means the default, as with etcd. */
+/** As in etcd, 0 means the default. */
 function progressNotifyOf(settings: SettingsReader): number | undefined {
   const ms = settings.number("watch-progress-notify-interval", { max: TIMER_MS_MAX }) ?? 0;
   return ms === 0 ? undefined : Math.max(1, Math.round(ms));
 }
 
 /**
- * Reads etcd's settings for history. A bare number is hours, or revisions if auto-compaction-mode
- * says so.
+ * Maps etcd's auto-compaction settings to history retention. A bare number is hours, or revisions
+ * if auto-compaction-mode says so.
  */
 function historyOf(settings: SettingsReader): HistoryOptions | "forever" | undefined {
   const retention = settings.text("auto-compaction-retention");

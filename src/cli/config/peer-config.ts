@@ -1,4 +1,4 @@
-/** Turns settings into the option `peer` of Engine.open. */
+/** Maps settings to the `peer` option of Engine.open. */
 import { readFileSync } from "node:fs";
 import { messageOf } from "../../errors.ts";
 import type { PeerOptions } from "../../client/options/engine-options.ts";
@@ -9,10 +9,10 @@ import { parseListenUrl, warnOfOpen, type ListenUrl } from "./listen-urls.ts";
 import { isOwnWanted, ownCertificateOf, TO_BE_MADE } from "./auto-tls.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
-/** The members of a cluster by name. Their addresses have the form that Engine.open expects. */
+/** Member addresses by name, in the format that Engine.open expects. */
 export type MemberAddressList = Readonly<Record<string, string>>;
 
-/** Returns undefined if the member listens for no other. Throws ExitError (usage). */
+/** `peer` is undefined if the member does not listen for peers. Throws ExitError (usage). */
 export function peerOf(
   settings: SettingsReader,
   members: MemberAddressList | undefined,
@@ -43,7 +43,7 @@ export function peerOf(
   checkOneOf("join-key-file", joinKey, "peer-cert-file", cert);
   if (isSecure && cert === undefined && !isOwn && joinKey === undefined)
     throw usageError("listen-peer-urls says https: peer-cert-file, peer-key-file and peer-trusted-ca-file are needed");
-  // These settings ask for more than a signature. Without this error the server would check less.
+  // These settings require more than a valid signature. Fail rather than silently verify less.
   if (rule !== undefined && (!isSecure || cert === undefined))
     throw usageError(`${SETTING_OF_RULE[rule]} is given: listen-peer-urls with https is needed too, and peer-cert-file`);
   if (isOwn && ca !== undefined)
@@ -68,7 +68,7 @@ export function peerOf(
         ? { cert, key, ca, client, ...rules, ...migrating }
         : undefined,
     joinKey,
-    // The log has already warned of this URL.
+    // A warning has already been logged for this URL.
     insecure: isSecure && !isOwn ? undefined : true,
     replaceAfterMs: timeOrNever(settings, "replace-after"),
     removeAfterMs: timeOrNever(settings, "remove-after"),
@@ -77,7 +77,7 @@ export function peerOf(
   return { peer, ownCertificate: isOwn ? ownCertificateOf(settings, "peer", [...urls, ...advertised]) : undefined };
 }
 
-/** Returns the keys in join-key-file, which has one on each line. Throws ExitError (usage). */
+/** Reads the keys in join-key-file, one per line. Throws ExitError (usage). */
 function joinKeysOf(settings: SettingsReader): readonly string[] | undefined {
   const file = settings.text("join-key-file");
   if (file === undefined) return undefined;
@@ -90,15 +90,15 @@ function joinKeysOf(settings: SettingsReader): readonly string[] | undefined {
   }
 }
 
-/** Returns a time in milliseconds. 0 means never. */
+/** Returns a duration in milliseconds. A setting of 0 means never. */
 export function timeOrNever(settings: SettingsReader, name: string): number | undefined {
   const ms = settings.number(name);
   return ms === 0 ? Number.POSITIVE_INFINITY : ms;
 }
 
 /**
- * Returns the certificate that this member shows when it connects to another. It may be good only
- * for clients.
+ * Returns the certificate that this member presents on outgoing peer connections. It may be valid
+ * for client authentication only.
  */
 function clientOf(settings: SettingsReader, own: string | undefined): NonNullable<PeerOptions["tls"]>["client"] {
   const cert = settings.text("peer-client-cert-file");
@@ -140,7 +140,7 @@ export function namesOf(settings: SettingsReader, setting: string): readonly str
   return names.length === 0 ? undefined : names;
 }
 
-/** Throws ExitError (usage) if both settings are given. etcd does not accept both either. */
+/** Throws ExitError (usage) if both settings are given. They are mutually exclusive in etcd too. */
 export function checkOneOf(one: string, its: unknown, other: string, others: unknown): void {
   if (its !== undefined && others !== undefined) throw usageError(`${one} and ${other} are given: give only one of them`);
 }
@@ -152,8 +152,8 @@ export function checkPair(one: string, its: string | undefined, other: string, o
 }
 
 /**
- * Returns the members of "NAME=URL,...". A member with several URLs stands there several times.
- * Throws ExitError (usage).
+ * Parses "NAME=URL,...", in which a member with several URLs appears once for each. Throws
+ * ExitError (usage).
  */
 export function membersOf(list: string | undefined): MemberAddressList | undefined {
   if (list === undefined) return undefined;
@@ -167,9 +167,7 @@ export function membersOf(list: string | undefined): MemberAddressList | undefin
   return Object.fromEntries(members.length === 1 ? members.map(([name, address]) => [name, dialable(address)]) : members);
 }
 
-/**
- * Does the same as membersOf(), and throws ExitError (usage) if `name` is not among the members.
- */
+/** Like membersOf(), but also throws ExitError (usage) if `name` is not among the members. */
 export function bootstrapOf(list: string | undefined, name: string): MemberAddressList | undefined {
   const members = membersOf(list);
   if (members !== undefined && !Object.hasOwn(members, name))
@@ -178,8 +176,8 @@ export function bootstrapOf(list: string | undefined, name: string): MemberAddre
 }
 
 /**
- * Returns the addresses of the members whose cluster this node joins, or undefined if it joins
- * none. `existing` are the members of a cluster that exists.
+ * Returns the addresses through which this node joins a cluster, or undefined if it joins none.
+ * `existing` lists the members of an existing cluster.
  */
 export function joinOf(
   settings: SettingsReader,
@@ -198,9 +196,9 @@ function addressesOf(urls: readonly ListenUrl[]): string {
 }
 
 /**
- * Replaces a wildcard such as 0.0.0.0 by 127.0.0.1 in a cluster of one. etcd's own examples have
- * such addresses. No other member must find this one, but the address that is recorded must be one
- * to which a connection is possible.
+ * Replaces a wildcard such as 0.0.0.0 with 127.0.0.1 in a single-member cluster. etcd's own
+ * examples use such addresses. No peer needs to reach this member, but the recorded address must be
+ * dialable.
  */
 function dialable(addresses: string): string {
   return addresses

@@ -1,9 +1,9 @@
 /**
- * Reads and checks all settings of a server. `config check` and `serve` both use this, so they
- * find the same errors.
+ * Reads and validates all server settings. Shared by `config check` and `serve`, so that both
+ * report the same errors.
  *
- * Nothing is opened and nobody listens. Only the DNS is asked, if discovery-srv is set. It is not
- * checked whether ports are free, because that can change at any moment.
+ * Nothing is opened and no port is bound. The only network access is DNS, if discovery-srv is set.
+ * Port availability is not checked, because it can change at any moment.
  */
 import { existsSync, readdirSync } from "node:fs";
 import path from "node:path";
@@ -28,8 +28,8 @@ export interface ReadConfig {
 }
 
 /**
- * Rejects with the ExitError with which `serve` would end. `isServing` says that certificates of
- * auto-tls are made and kept.
+ * Rejects with the ExitError that `serve` would exit with. If `isServing`, auto-tls certificates
+ * are generated and stored.
  */
 export async function readConfig(line: CommandLine, { environment }: World, isServing: boolean): Promise<ReadConfig> {
   const loaded = loadConfig(line, environment);
@@ -38,8 +38,8 @@ export async function readConfig(line: CommandLine, { environment }: World, isSe
   const { remarks } = loaded;
   const config = withFoundedName(loaded.config, founded?.name);
   const discovered = await withDiscovered(config, founded);
-  // A node that has no cluster yet still needs the addresses of the others, and so does one that was
-  // removed and may come back.
+  // The peers' addresses are still needed by a node that has no cluster yet, and by a removed one
+  // that may rejoin.
   const comesBack = isRemoved(founded) && config.get("if-wiped")?.value === "replace";
   const hasCluster = founded !== undefined && founded.phase !== "joining" && founded.phase !== "founding";
   const asked = nodeConfig(discovered.config, hasCluster && !comesBack);
@@ -59,7 +59,7 @@ export async function readConfig(line: CommandLine, { environment }: World, isSe
   };
 }
 
-/** A member that exists keeps its name, unless another one is given. */
+/** An existing member keeps its name unless one is set explicitly. */
 function withFoundedName(config: Config, name: string | undefined): Config {
   if (name === undefined || config.get("name")?.source !== DEFAULT) return config;
   return new Map([...config, ["name", { value: name, source: "data-dir" }]]);
@@ -89,8 +89,8 @@ function hasData(directory: string): boolean {
 }
 
 /**
- * Says whether a directory holds the data of an etcd. If this server began there with nothing, its
- * user could believe that the data are lost.
+ * Returns whether a directory holds etcd data. If this server started there with an empty store,
+ * the operator could think that the data was lost.
  */
 function isEtcds(directory: string): boolean {
   const has = (...names: readonly string[]): boolean => existsSync(path.join(directory, ...names));
@@ -98,8 +98,8 @@ function isEtcds(directory: string): boolean {
 }
 
 /**
- * Warns if initial-cluster names other members than those with which this member was founded. The
- * data decide, as with etcd. Returns undefined if both are the same.
+ * Warns if initial-cluster differs from the list that this member was bootstrapped with. As in
+ * etcd, the stored list wins. Returns undefined if they match.
  */
 function otherMembers(
   founded: Readonly<Record<string, string>> | undefined,
@@ -108,7 +108,7 @@ function otherMembers(
   if (members === undefined) return undefined;
   const own = founded ?? { [engine.name ?? ""]: "" };
   const names = Object.keys(members);
-  // A member that was founded alone had no address for others.
+  // A member that was bootstrapped alone had no peer address.
   const isSame =
     names.length === Object.keys(own).length &&
     names.every((name) => (founded === undefined ? name in own : members[name] === own[name]));

@@ -1,4 +1,4 @@
-/** Reads settings by name and type, and collects remarks about them. */
+/** Typed accessors for settings. Also collects notices about them. */
 import { usageError } from "../exit.ts";
 import type { Config, Remark } from "./load-config.ts";
 
@@ -23,8 +23,8 @@ export class SettingsReader {
   }
 
   /**
-   * Returns a number. For durations it is milliseconds. Throws ExitError (usage) if it is below
-   * `min`. A number above `max` is lowered, with a warning.
+   * Returns a number, in milliseconds for durations. Throws ExitError (usage) if it is below `min`.
+   * A value above `max` is clamped, with a warning.
    */
   number(
     name: string,

@@ -1,19 +1,18 @@
 /**
- * The settings of `d-engine serve`, in one table. A setting has one name. It is a flag
- * (`--data-dir`), a key of a configuration file (`data-dir`) and a variable of the environment
- * (`D_ENGINE_DATA_DIR`, or `ETCD_DATA_DIR`). The table decides for all three, and docs/cli.md is
- * written from it.
+ * The table of `d-engine serve` settings. Each name serves as a flag (`--data-dir`), a
+ * configuration file key (`data-dir`) and an environment variable (`D_ENGINE_DATA_DIR` or
+ * `ETCD_DATA_DIR`). The table drives all three, and docs/cli.md is generated from it.
  *
- * The table knows every flag of etcd 3.4 to 3.7. A flag that has a meaning here does what it says.
- * A flag that changes nothing here is accepted, and the log says so (`without`). A flag is refused
- * (`isStrict`) if its user would rely on something that this server does not do.
+ * It covers every flag of etcd 3.4 to 3.7. Flags that apply here are honored. Flags that have no
+ * effect are accepted with a log message (`without`). Flags are rejected (`isStrict`) if the
+ * operator would be relying on behavior that this server lacks.
  */
 import type { OptionKind } from "../command-line.ts";
 
 /**
- * "milliseconds" is a bare number, as for etcd's heartbeat-interval, or a time with its unit.
- * "duration" is a time with its unit, such as 5s. In a file, a bare number is nanoseconds, as for
- * etcd. "ignored" takes any value, or none, because etcd ignores the flag too.
+ * "milliseconds" is a bare number, like etcd's heartbeat-interval, or a value with a unit.
+ * "duration" is a value with a unit, such as 5s; in a file, a bare number is nanoseconds, as in
+ * etcd. "ignored" takes any value or none, because etcd ignores the flag too.
  */
 export type SettingKind = "text" | "number" | "flag" | "milliseconds" | "duration" | "list" | "ignored";
 
@@ -23,62 +22,59 @@ export interface Setting {
   readonly help: string;
   readonly value?: string;
   readonly choices?: readonly string[];
-  /** Other values that etcd knows, each with the one of `choices` that it stands for. */
+  /** Other values that etcd accepts, each mapped to one of `choices`. */
   readonly synonyms?: Readonly<Record<string, string>>;
   /** The default value. */
   readonly otherwise?: string | number | boolean;
-  /** The reason why the setting changes nothing here. The log repeats it. */
+  /** Why the setting has no effect here. Included in the log message. */
   readonly without?: string;
-  /**
-   * With `without`: the values that describe what this server does anyway. The log does not
-   * mention them.
-   */
+  /** With `without`: values that match what this server does anyway, and are not logged. */
   readonly usual?: readonly string[];
   /** With `without`: only the usual values are accepted. */
   readonly isStrict?: true;
-  /** Other names of the same setting, for example from older versions of etcd. */
+  /** Aliases, for example from older versions of etcd. */
   readonly also?: readonly string[];
 }
 
 const ACTING: readonly Setting[] = [
-  { name: "name", kind: "text", value: "NAME", help: "The name of this member. It is kept with the data", otherwise: "default" },
+  { name: "name", kind: "text", value: "NAME", help: "Name of this member, stored with its data", otherwise: "default" },
   {
     name: "data-dir",
     kind: "text",
     value: "DIR",
-    help: "Keeps the data in this directory. Default: data, or data-NAME if the member has a name",
+    help: "Path to the data directory. Default: data, or data-NAME if the member has a name",
   },
   {
     name: "listen-client-urls",
     kind: "list",
     value: "URLS",
-    help: "Listens for clients at these URLs: http, https, or unix and unixs with a path",
+    help: "URLs to listen on for client traffic: http, https, or unix and unixs with a path",
     otherwise: "http://127.0.0.1:2379",
   },
-  { name: "listen-client-http-urls", kind: "list", value: "URLS", help: "Listens for clients at these URLs too" },
+  { name: "listen-client-http-urls", kind: "list", value: "URLS", help: "Additional URLs to listen on for client traffic" },
   {
     name: "advertise-client-urls",
     kind: "list",
     value: "URLS",
-    help: "Tells clients to use these URLs. Default: where it listens for them",
+    help: "URLs to advertise to clients. Default: the client listen URLs",
   },
   {
     name: "listen-peer-urls",
     kind: "list",
     value: "URLS",
-    help: "Listens for other members at these URLs. Default: nowhere, as a cluster of one",
+    help: "URLs to listen on for peer traffic. Default: none (single-member cluster)",
   },
   {
     name: "initial-advertise-peer-urls",
     kind: "list",
     value: "URLS",
-    help: "Tells other members to use these URLs. Default: where it listens for them",
+    help: "URLs to advertise to peers. Default: the peer listen URLs",
   },
   {
     name: "initial-cluster",
     kind: "text",
     value: "NAME=URL,...",
-    help: "Names all members of a new cluster. Give the same to each. It is ignored if there are data already",
+    help: "Initial members for bootstrapping a cluster. Must be the same on every member. Ignored if data already exists",
   },
   {
     name: "initial-cluster-token",
@@ -90,153 +86,153 @@ const ACTING: readonly Setting[] = [
     name: "join",
     kind: "list",
     value: "URLS",
-    help: "Joins the cluster that has a member at one of these peer URLs or HOST:PORT addresses, or finds moved members there",
+    help: "Peer URLs or HOST:PORT addresses of members of the cluster to join. Also used to find members that have moved",
   },
   {
     name: "discovery-srv",
     kind: "text",
     value: "DOMAIN",
-    help: "Finds the members in the SRV records of this domain, as etcd does. It replaces initial-cluster",
+    help: "Domain whose DNS SRV records list the members, as in etcd. Replaces initial-cluster",
   },
   {
     name: "discovery-srv-name",
     kind: "text",
     value: "SUFFIX",
-    help: "Adds a dash and this suffix to _etcd-server and _etcd-server-ssl, the names of these records",
+    help: "Suffix appended, after a dash, to the SRV record names _etcd-server and _etcd-server-ssl",
   },
   {
     name: "initial-cluster-state",
     kind: "text",
     choices: ["new", "existing"],
-    help: "existing means that the others exist already. Without data, this member joins them",
+    help: "Initial cluster state. With existing, a member that has no data joins the existing cluster",
     otherwise: "new",
   },
-  { name: "learner", kind: "flag", help: "Stays a learner after it has joined, as a replica to read from" },
+  { name: "learner", kind: "flag", help: "Remain a learner after joining, to serve as a read replica" },
   {
     name: "if-wiped",
     kind: "text",
     choices: ["refuse", "replace"],
-    help: "replace lets a member join again, as a new one, if its data is lost or corrupt, or it was removed",
+    help: "With replace, rejoin as a new member if this member's data is lost or corrupt, or it was removed",
     otherwise: "refuse",
   },
   {
     name: "replace-after",
     kind: "duration",
     value: "TIME",
-    help: "Lets a learner vote in the place of a member that is gone for this long. 0s means never",
+    help: "Replace a voter with a learner after it has been unreachable for this long (0s to disable)",
     otherwise: "10m",
   },
   {
     name: "remove-after",
     kind: "duration",
     value: "TIME",
-    help: "Removes a learner that is gone for this long. 0s means never",
+    help: "Remove a learner after it has been unreachable for this long (0s to disable)",
     otherwise: "24h",
   },
   {
     name: "finish-upgrade-after",
     kind: "duration",
     value: "TIME",
-    help: "Finishes an upgrade by itself when all members have run the newer version for this long. 0s means never",
+    help: "Finish an upgrade automatically once all members have run the new version for this long (0s to disable)",
     otherwise: "24h",
   },
   {
     name: "priority",
     kind: "number",
     value: "NUMBER",
-    help: "Leads if no other voter has a higher priority, from 0 to 100",
+    help: "Leadership priority, 0 to 100. This member leads if no other voter has a higher one",
     otherwise: 0,
   },
   {
     name: "leave-on-stop",
     kind: "flag",
-    help: "Leaves the cluster before it stops at a signal, if the others keep a majority",
+    help: "Leave the cluster when stopped by a signal, provided that the remaining members keep quorum",
   },
   {
     name: "force-new-cluster",
     kind: "flag",
-    help: "Makes a new cluster of one from this member's data, once, because the majority of its cluster is lost for good",
+    help: "Create a single-member cluster from this member's data, once, to recover from permanent quorum loss",
   },
   {
     name: "heartbeat-interval",
     kind: "milliseconds",
     value: "MS",
-    help: "Sends heartbeats this often while it leads",
+    help: "Interval between leader heartbeats",
     otherwise: 100,
   },
   {
     name: "election-timeout",
     kind: "milliseconds",
     value: "MS",
-    help: "Begins an election after this time without a leader",
+    help: "Time without a leader before starting an election",
     otherwise: 1000,
   },
   {
     name: "quota-backend-bytes",
     kind: "number",
     value: "BYTES",
-    help: "Limits the data with their history, to 4 GiB at most. 0 means a quarter of the memory, 2 GiB at most",
+    help: "Size quota for data and history, up to 4 GiB. 0 means a quarter of memory, capped at 2 GiB",
     otherwise: 0,
   },
   {
     name: "max-request-bytes",
     kind: "number",
     value: "BYTES",
-    help: "Limits the size of one request, to 16 MiB at most",
+    help: "Maximum size of a request, up to 16 MiB",
     otherwise: 1_572_864,
   },
   {
     name: "max-txn-ops",
     kind: "number",
     value: "COUNT",
-    help: "Limits the operations of one transaction, to 10000 at most",
+    help: "Maximum number of operations in a transaction, up to 10000",
     otherwise: 128,
   },
   {
     name: "max-watches",
     kind: "number",
     value: "COUNT",
-    help: "Limits the number of watches. Default: one for each 64 KiB of memory, 1,000 to 1,000,000",
+    help: "Maximum number of watches. Default: one per 64 KiB of memory, 1,000 to 1,000,000",
   },
   {
     name: "auto-compaction-mode",
     kind: "text",
     choices: ["periodic", "revision"],
-    help: "Says whether auto-compaction-retention is a time or a count of revisions",
+    help: "Interpret auto-compaction-retention as a duration or as a number of revisions",
     otherwise: "periodic",
   },
   {
     name: "auto-compaction-retention",
     kind: "text",
     value: "TIME|COUNT",
-    help: "Keeps this much history: 30m, 2h, 2 (hours), or a count of revisions. 0 keeps all",
+    help: "History to retain: 30m, 2h, 2 (hours), or a number of revisions. 0 retains all history",
     otherwise: "1h",
   },
-  { name: "cert-file", kind: "text", value: "FILE", help: "Shows this certificate to clients" },
-  { name: "key-file", kind: "text", value: "FILE", help: "The key of cert-file" },
+  { name: "cert-file", kind: "text", value: "FILE", help: "TLS certificate presented to clients" },
+  { name: "key-file", kind: "text", value: "FILE", help: "Private key for cert-file" },
   {
     name: "trusted-ca-file",
     kind: "text",
     value: "FILE",
-    help: "Accepts only clients that have a certificate of this authority",
+    help: "Require client certificates signed by this CA",
   },
-  { name: "auto-tls", kind: "flag", help: "Makes a self-signed certificate if there is no cert-file, and keeps it in data-dir" },
+  { name: "auto-tls", kind: "flag", help: "Generate a self-signed certificate, stored in data-dir, if cert-file is not set" },
   {
     name: "client-cert-auth",
     kind: "flag",
-    help: "Accepts only clients that have a certificate. It needs trusted-ca-file, which does the same",
+    help: "Require client certificates. Needs trusted-ca-file, which has the same effect on its own",
   },
   {
     name: "client-cert-allowed-hostname",
     kind: "list",
     value: "HOSTS",
-    help: "Accepts only clients whose certificate names one of these hosts or IP addresses",
+    help: "Accept only client certificates issued for one of these host names or IP addresses",
   },
   {
     name: "client-cert-allowed-cn",
     kind: "list",
     value: "NAMES",
-    help: "Accepts only clients whose certificate has one of these common names",
+    help: "Accept only client certificates with one of these common names",
   },
   {
     name: "client-cert-allowed-uri",
@@ -248,98 +244,104 @@ const ACTING: readonly Setting[] = [
     name: "client-crl-file",
     kind: "text",
     value: "FILE",
-    help: "Refuses the clients' certificates in this list of revoked ones (PEM or DER). It is reread as certificates are",
+    help: "Certificate revocation list (PEM or DER) for client certificates. Reloaded in the same way as certificates",
   },
   {
     name: "client-cert-user",
     kind: "text",
     choices: ["cn", "dns", "uri", "email", "none"],
-    help: "Takes this name of a client's certificate as its user. Default: cn with client-cert-auth, otherwise none",
+    help: "Client certificate field to use as the user name. Default: cn with client-cert-auth, otherwise none",
   },
   {
     name: "auth-token",
     kind: "text",
     value: "KIND",
-    help: "Gives out these tokens: simple, or jwt,sign-method=ES256,priv-key=FILE[,pub-key=FILE][,ttl=5m]",
+    help: "Type of auth token to issue: simple, or jwt,sign-method=ES256,priv-key=FILE[,pub-key=FILE][,ttl=5m]",
     otherwise: "simple",
   },
   {
     name: "auth-token-ttl",
     kind: "number",
     value: "SECONDS",
-    help: "Ends a simple token that is not used for this long",
+    help: "Idle time after which a simple token expires",
     otherwise: 300,
   },
-  { name: "auth-token-ends-streams", kind: "flag", help: "Ends a watch or another stream when its token expires" },
-  { name: "bcrypt-cost", kind: "number", value: "COST", help: "Hashes new passwords at this cost, 4 to 31", otherwise: 10 },
-  { name: "oidc-issuer", kind: "text", value: "URL", help: "Also accepts the tokens of this OpenID Connect issuer" },
+  { name: "auth-token-ends-streams", kind: "flag", help: "Close a watch or other stream when its token expires" },
+  {
+    name: "bcrypt-cost",
+    kind: "number",
+    value: "COST",
+    help: "bcrypt cost factor for hashing new passwords, 4 to 31",
+    otherwise: 10,
+  },
+  { name: "oidc-issuer", kind: "text", value: "URL", help: "Also accept tokens from this OpenID Connect (OIDC) issuer" },
   { name: "oidc-issuer-aliases", kind: "list", value: "NAMES", help: "Also accepts these values of iss, with the same keys" },
   { name: "oidc-audience", kind: "list", value: "NAMES", help: "Accepts only the issuer's tokens for one of these audiences" },
   { name: "oidc-jwks-url", kind: "text", value: "URL", help: "Fetches the issuer's keys from this URL, without discovery" },
   { name: "oidc-jwks-file", kind: "text", value: "FILE", help: "Reads the issuer's keys from this file" },
   { name: "oidc-bearer-token-file", kind: "text", value: "FILE", help: "Sends the token in this file when it fetches the keys" },
   { name: "oidc-allow-http", kind: "flag", help: "Permits fetching the keys without TLS, on a trusted network" },
-  { name: "oidc-user-claim", kind: "text", value: "CLAIM", help: "Takes the user from this claim. Default: sub" },
+  { name: "oidc-user-claim", kind: "text", value: "CLAIM", help: "Claim to use as the user name. Default: sub" },
   {
     name: "oidc-roles-claim",
     kind: "text",
     value: "CLAIM",
-    help: "Takes the roles from this claim, so that people need no account here",
+    help: "Claim to use as the user's roles, so that no local user is needed",
   },
-  { name: "oidc-allow-root", kind: "flag", help: "Lets the role root count for the issuer's tokens" },
-  { name: "oidc-ca-file", kind: "text", value: "FILE", help: "Trusts this authority for the issuer's certificate" },
+  { name: "oidc-allow-root", kind: "flag", help: "Honor the root role for OIDC tokens" },
+  { name: "oidc-ca-file", kind: "text", value: "FILE", help: "CA used to verify the OIDC issuer's certificate" },
   {
     name: "cipher-suites",
     kind: "list",
     value: "NAMES",
-    help: "Uses only these ciphers for clients with TLS 1.2. The names are those of Go",
+    help: "Cipher suites allowed for TLS 1.2 clients, by their Go names",
   },
   {
     name: "tls-min-version",
     kind: "text",
     choices: ["TLS1.2", "TLS1.3"],
-    help: "The oldest TLS that clients may use",
+    help: "Minimum TLS version for clients",
     otherwise: "TLS1.2",
   },
   {
     name: "tls-max-version",
     kind: "text",
     choices: ["TLS1.2", "TLS1.3"],
-    help: "The newest TLS that clients may use",
+    help: "Maximum TLS version for clients",
     otherwise: "TLS1.3",
   },
   {
     name: "join-key-file",
     kind: "text",
     value: "FILE",
-    help: "Encrypts links with the secret in this file, without certificates. Only nodes that have it can connect or join",
+    help: "Shared secret that encrypts peer connections without certificates. Only nodes that have it can connect or join",
   },
-  { name: "peer-cert-file", kind: "text", value: "FILE", help: "Shows this certificate to other members" },
-  { name: "peer-key-file", kind: "text", value: "FILE", help: "The key of peer-cert-file" },
+  { name: "peer-cert-file", kind: "text", value: "FILE", help: "TLS certificate presented to peers" },
+  { name: "peer-key-file", kind: "text", value: "FILE", help: "Private key for peer-cert-file" },
   {
     name: "peer-trusted-ca-file",
     kind: "text",
     value: "FILE",
-    help: "Accepts only members that have a certificate of this authority",
+    help: "Require peer certificates signed by this CA",
   },
   {
     name: "peer-client-cert-file",
     kind: "text",
     value: "FILE",
-    help: "Shows this certificate when it connects to another member. Needed if peer-cert-file is good only for servers",
+    help: "TLS certificate presented when dialing a peer. Required if peer-cert-file is valid only for server authentication",
   },
-  { name: "peer-client-key-file", kind: "text", value: "FILE", help: "The key of peer-client-cert-file" },
+  { name: "peer-client-key-file", kind: "text", value: "FILE", help: "Private key for peer-client-cert-file" },
   {
     name: "peer-cert-allowed-hostname",
     kind: "list",
     value: "HOSTS",
-    help: "Accepts only members whose certificate names one of these hosts or IP addresses",
+    help: "Accept only peer certificates issued for one of these host names or IP addresses",
   },
   {
     name: "peer-cert-allowed-cn",
     kind: "list",
     value: "NAMES",
-    help: "Accepts only members whose certificate has one of these common names",
+    help: "Accept only peer certificates with one of these common names",
   },
   {
     name: "peer-cert-allowed-uri",
@@ -351,59 +353,63 @@ const ACTING: readonly Setting[] = [
     name: "peer-crl-file",
     kind: "text",
     value: "FILE",
-    help: "Refuses the members' certificates in this list of revoked ones (PEM or DER). It is reread as certificates are",
+    help: "Certificate revocation list (PEM or DER) for peer certificates. Reloaded in the same way as certificates",
   },
   {
     name: "peer-auto-tls",
     kind: "flag",
-    help: "Makes a self-signed certificate if there is no peer-cert-file. Links are then encrypted, but anybody can connect",
+    help: "Generate a self-signed certificate if peer-cert-file is not set. Peer traffic is encrypted, but anyone can connect",
   },
   {
     name: "self-signed-cert-validity",
     kind: "number",
     value: "YEARS",
-    help: "Makes self-signed certificates valid for this long, 100 at most. They are renewed before they expire",
+    help: "Validity period of self-signed certificates, up to 100 years. They are renewed before they expire",
     otherwise: 1,
   },
-  { name: "insecure", kind: "flag", help: "Does not warn of listeners without TLS that other machines can reach" },
+  {
+    name: "insecure",
+    kind: "flag",
+    help: "Suppress the warning about listeners without TLS that are reachable from other machines",
+  },
   {
     name: "max-concurrent-streams",
     kind: "number",
     value: "COUNT",
-    help: "Limits the calls under way on one connection, to 1000000 at most",
+    help: "Maximum number of concurrent streams per connection, up to 1000000",
     otherwise: 10_000,
   },
   {
     name: "grpc-keepalive-interval",
     kind: "duration",
     value: "TIME",
-    help: "Asks a client that sends nothing for this long whether it is still there. 0s means never",
+    help: "Send a keepalive ping to a client that has been idle for this long (0s to disable)",
     otherwise: "1m",
   },
   {
     name: "grpc-keepalive-timeout",
     kind: "duration",
     value: "TIME",
-    help: "Closes the connection of a client that does not answer for this long",
+    help: "Time to wait for a keepalive response before closing the connection",
     otherwise: "20s",
   },
   {
     name: "listen-metrics-urls",
     kind: "list",
     value: "URLS",
-    help: "Serves only /metrics, /health, /livez and /readyz at these URLs: http or https",
+    help: "URLs (http or https) that serve only /metrics, /health, /livez and /readyz",
   },
   {
     name: "metrics-access",
     kind: "text",
     choices: ["open", "user", "root"],
-    help: "Says who may read /metrics while auth is on: anybody, any user, or the role root. Default: open",
+    help: "Who may read /metrics when auth is enabled: anyone, any user, or the root role. Default: open",
   },
   {
     name: "watch-progress-notify-interval",
     kind: "duration",
     value: "TIME",
-    help: "Tells an idle watch its progress after this time, if the watch asks for that",
+    help: "Interval between progress notifications for idle watches that request them",
     also: ["experimental-watch-progress-notify-interval"],
     otherwise: "10m",
   },
@@ -411,44 +417,44 @@ const ACTING: readonly Setting[] = [
     name: "front-ends",
     kind: "number",
     value: "COUNT",
-    help: "Serves clients with this many threads, 1 to 32. More than one need Linux and Node 22.12. Default: cores less two, 1 to 8",
+    help: "Number of server threads, 1 to 32. More than one requires Linux and Node 22.12. Default: cores minus two, 1 to 8",
   },
   {
     name: "allowed-hosts",
     kind: "list",
     value: "NAMES",
-    help: "Lets browsers without TLS use these host names too. * means any",
+    help: "Additional host names that browsers may use without TLS. * allows any",
     also: ["host-whitelist"],
   },
   {
     name: "allowed-origins",
     kind: "list",
     value: "ORIGINS",
-    help: "Lets web pages of these origins use the server. * means any",
+    help: "Origins allowed to make cross-origin (CORS) requests. * allows any",
     also: ["cors"],
   },
-  { name: "enable-grpc-gateway", kind: "flag", help: "Serves etcd's JSON gateway", otherwise: true },
+  { name: "enable-grpc-gateway", kind: "flag", help: "Enable etcd's JSON gateway", otherwise: true },
   {
     name: "log-level",
     kind: "text",
     choices: ["debug", "info", "warn", "error"],
     synonyms: { dpanic: "error", panic: "error", fatal: "error" },
-    help: "Logs messages of this level and above",
+    help: "Minimum log level",
     otherwise: "info",
   },
-  { name: "debug", kind: "flag", help: "Does the same as --log-level debug" },
+  { name: "debug", kind: "flag", help: "Same as --log-level debug" },
   {
     name: "log-format",
     kind: "text",
     choices: ["text", "json"],
     synonyms: { console: "text" },
-    help: "Writes the log in this format. Default: text on a terminal, otherwise json",
+    help: "Log format. Default: text on a terminal, otherwise json",
   },
   {
     name: "log-outputs",
     kind: "list",
     value: "stderr|stdout|FILE,...",
-    help: "Writes the log there. Files are reopened at SIGHUP",
+    help: "Log destinations. Files are reopened on SIGHUP",
     also: ["log-output"],
     otherwise: "stderr",
   },
@@ -456,43 +462,43 @@ const ACTING: readonly Setting[] = [
     name: "audit-log",
     kind: "text",
     value: "stdout|FILE",
-    help: "Writes a line of JSON there for each change and each denied call. A file can be moved at any time",
+    help: "Audit log destination: one JSON line per change or denied request. The file can be rotated at any time",
   },
   {
     name: "audit-omit",
     kind: "list",
     value: "RULES",
-    help: "Leaves out the lines that match a rule, such as user=kube&prefix=/leases/. Others are operation= and outcome=",
+    help: "Omit audit lines that match a rule, such as user=kube&prefix=/leases/. Rules can also use operation= and outcome=",
   },
   {
     name: "audit-buffer-bytes",
     kind: "number",
     value: "BYTES",
-    help: "Lets this many bytes of lines wait to be written. Further lines are dropped and counted. Default: 4 MiB",
+    help: "Size of the audit log's write buffer. Lines that do not fit are dropped and counted. Default: 4 MiB",
   },
   {
     name: "audit-refusals-per-second",
     kind: "number",
     value: "COUNT",
-    help: "Writes at most this many lines a second for denied calls, in each front end. Default: 1000",
+    help: "Maximum audit lines per second for denied requests, per server thread. Default: 1000",
   },
   {
     name: "wait-for-dir",
     kind: "duration",
     value: "TIME",
-    help: "Waits this long for another process that still uses data-dir and the ports, 1h at most",
+    help: "Time to wait for another process to release data-dir and the ports, up to 1h",
     otherwise: "0s",
   },
   {
     name: "unsafe-no-fsync",
     kind: "flag",
-    help: "Acknowledges writes before they are on disk. A power cut then loses acknowledged writes",
+    help: "Acknowledge writes before they are synced to disk. Acknowledged writes are lost on power failure",
   },
 ];
 
 /**
- * Makes settings of etcd that change nothing here, all for the same reason. `usual` has the values
- * that describe what this server does anyway.
+ * Defines etcd settings that are ignored for a common reason. `usual` lists the values that match
+ * what this server does anyway.
  */
 function idle(without: string, kind: SettingKind, names: Readonly<Record<string, readonly string[]>>): readonly Setting[] {
   return Object.entries(names).map(([name, usual]) => ({
@@ -504,7 +510,7 @@ function idle(without: string, kind: SettingKind, names: Readonly<Record<string,
   }));
 }
 
-/** Makes settings of etcd that are refused here, unless they have one of these values. */
+/** Defines etcd settings that are rejected unless they have one of the listed values. */
 function strict(without: string, kind: SettingKind, names: Readonly<Record<string, readonly string[]>>): readonly Setting[] {
   return idle(without, kind, names).map((setting) => ({ ...setting, isStrict: true }));
 }
@@ -692,12 +698,12 @@ export const SETTINGS: readonly Setting[] = [...ACTING, ...IDLE, ...REFUSED];
 export const settingNamed = (name: string): Setting | undefined =>
   SETTINGS.find((setting) => setting.name === name || setting.also?.includes(name) === true);
 
-/** Returns the variables for a setting, such as D_ENGINE_DATA_DIR and ETCD_DATA_DIR. */
+/** Returns a setting's environment variables, such as D_ENGINE_DATA_DIR and ETCD_DATA_DIR. */
 export const environmentNames = ({ name, also = [] }: Setting): readonly string[] =>
   [name, ...also].flatMap((each) => ["D_ENGINE_", "ETCD_"].map((prefix) => prefix + each.toUpperCase().replaceAll("-", "_")));
 
 export const optionKind = (kind: SettingKind): OptionKind => (kind === "flag" || kind === "ignored" ? kind : "text");
 
-/** Returns the text for the help, with the default value. */
+/** Returns the help text, including the default. */
 export const helpOfSetting = ({ help, otherwise }: Setting): string =>
   otherwise === undefined ? help : `${help}. Default: ${String(otherwise)}`;

@@ -20,7 +20,7 @@ async function written(context: TestContext): Promise<{ parent: string; director
   return { parent, directory, file: path.join(directory, "program-00000007.v8"), cache };
 }
 
-test("a file that is cut off or changed at any byte is not used", { skip }, async (context) => {
+test("a file that is truncated or corrupted at any byte is ignored", { skip }, async (context) => {
   const { file, cache } = await written(context);
   const whole = fs.readFileSync(file);
   for (let at = 0; at < whole.length; at++) {
@@ -31,13 +31,13 @@ test("a file that is cut off or changed at any byte is not used", { skip }, asyn
   }
 });
 
-test("the file of another script is not used, even under the right name", { skip }, async (context) => {
+test("another script's file is ignored, even under the right name", { skip }, async (context) => {
   const { directory, file } = await written(context);
   fs.renameSync(file, path.join(directory, "program-00000008.v8"));
   assert.equal(new CodeCache([directory], "program", 8).read(), undefined);
 });
 
-test("a file is not used if others can write it, its directory, or a directory above", { skip }, async (context) => {
+test("a file is ignored if it or any ancestor directory is writable by others", { skip }, async (context) => {
   const { parent, directory, file, cache } = await written(context);
   for (const place of [file, directory, parent]) {
     const { mode } = fs.statSync(place);
@@ -53,7 +53,7 @@ test("a file is not used if others can write it, its directory, or a directory a
   assert.equal(cache.read(), undefined);
 });
 
-test("a file is not used if it or a directory belongs to another user", { skip: process.geteuid?.() !== 0 }, async (context) => {
+test("a file is ignored if it or a directory is owned by another user", { skip: process.geteuid?.() !== 0 }, async (context) => {
   const { parent, directory, file, cache } = await written(context);
   for (const place of [file, directory, parent]) {
     fs.chownSync(place, 12_345, 0);
@@ -62,14 +62,14 @@ test("a file is not used if it or a directory belongs to another user", { skip: 
   }
 });
 
-test("a link in the place of the file is not followed", { skip }, async (context) => {
+test("a symlink in place of the file is not followed", { skip }, async (context) => {
   const { file, cache } = await written(context);
   fs.renameSync(file, `${file}.real`);
   fs.symlinkSync(`${file}.real`, file);
   assert.equal(cache.read(), undefined);
 });
 
-test("the file goes to the first directory that can be written and is private", { skip }, async (context) => {
+test("the file is written to the first writable, private directory", { skip }, async (context) => {
   const { parent, directory, file } = await written(context);
   fs.chmodSync(directory, 0o777);
   const last = path.join(parent, "last");
@@ -80,7 +80,7 @@ test("the file goes to the first directory that can be written and is private", 
   assert.deepEqual(cache.read(), DATA);
 });
 
-test("a directory keeps 24 files of the cache, and all other files", { skip }, async (context) => {
+test("a directory retains 24 cache files and all unrelated files", { skip }, async (context) => {
   const { directory, file } = await written(context);
   fs.writeFileSync(path.join(directory, "other"), "");
   for (const old of [file, path.join(directory, "other")]) fs.utimesSync(old, 1, 1);

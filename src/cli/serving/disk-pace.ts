@@ -1,6 +1,6 @@
 /**
- * Measures how long a small write takes to reach the disk. Every acknowledged write takes at least
- * this long.
+ * Measures the fsync latency of a small write, which is the lower bound on the latency of any
+ * acknowledged write.
  */
 import { closeSync, fdatasyncSync, openSync, rmSync, writeSync } from "node:fs";
 import path from "node:path";
@@ -9,8 +9,8 @@ import { createNodeFileSystem } from "../../host/node-file-system.ts";
 const BYTES = 512;
 
 /**
- * Returns milliseconds, and makes the directory if there is none. Returns undefined if it cannot
- * be written. Opening the engine then reports the reason.
+ * Returns the latency in milliseconds, creating the directory if needed. Returns undefined if the
+ * directory is not writable; opening the engine then reports why.
  */
 export function syncTimeMs(directory: string): number | undefined {
   const file = path.join(directory, `.sync-time-${process.pid}`);
@@ -19,8 +19,7 @@ export function syncTimeMs(directory: string): number | undefined {
     const descriptor = openSync(file, "wx", 0o600);
     try {
       const block = new Uint8Array(BYTES);
-      // The first write also reserves space for the file. The second one takes as long as all
-      // later ones.
+      // The first write also allocates space, so only the second is representative.
       writeSync(descriptor, block, 0, BYTES, 0);
       fdatasyncSync(descriptor);
       const started = performance.now();
@@ -41,6 +40,6 @@ function removeQuietly(file: string): void {
   try {
     rmSync(file, { force: true });
   } catch {
-    // If the directory could not be made, there is nothing to remove.
+    // Nothing to remove if the directory could not be created.
   }
 }

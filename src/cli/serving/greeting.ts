@@ -1,6 +1,6 @@
 /**
- * Reports that the server listens. People get a text with commands to try, and programs get a line
- * in the log.
+ * Announces that the server is listening: a banner with commands to try for humans, or a log line
+ * for programs.
  */
 import path from "node:path";
 import { ETCD_VERSION } from "../../api/versions.ts";
@@ -15,14 +15,14 @@ interface Greeting {
   readonly engine: Engine;
   readonly settings: NodeConfig;
   readonly dataDir: string;
-  /** The time that a small write takes. It is undefined if nothing is kept on disk. */
+  /** Latency of a small synced write. Undefined for in-memory storage. */
   readonly syncMs: number | undefined;
   readonly server: Server;
   /** The URLs at which metrics are served. */
   readonly metrics: readonly string[];
 }
 
-/** Is said if the settings ask for several front ends and only one is possible. */
+/** Logged when several server threads are configured but only one can run. */
 const ONE_FRONT_END = "only one front end runs: more need Linux, Node 22.12 or later, and a port";
 
 export function greet(world: World, log: ServerLog, greeting: Greeting): void {
@@ -65,10 +65,7 @@ export function greet(world: World, log: ServerLog, greeting: Greeting): void {
   );
 }
 
-/**
- * Returns the URLs at which the server listens for clients, in the order of the settings. They
- * have the ports that the system chose.
- */
+/** Returns the client URLs in configuration order, with any OS-assigned ports filled in. */
 export function clientUrlsOf(settings: NodeConfig, server: Server): readonly string[] {
   return server.addresses.map((address, i) => {
     const scheme = /^https?/.exec(settings.serve.listen?.[i] ?? "")?.[0];
@@ -81,7 +78,7 @@ function commandsToTry(world: World, clients: readonly string[], { serve, ownCer
   const [, socket] = /^unixs?:(.*)$/s.exec(url) ?? [];
   const hasTls = /^(?:https|unixs):/.test(url);
   const certificate = serve.tls?.requireClientCert === true ? " --cert CERT.pem --key KEY.pem" : "";
-  // A certificate of auto-tls has signed itself. So clients trust it by its own file.
+  // An auto-tls certificate is self-signed, so clients use the certificate itself as the CA.
   const own = ownCertificates.some(({ use }) => use === "client") ? serve.tls?.cert : undefined;
   const ca = typeof own === "string" && !own.includes("\n") ? path.relative(process.cwd(), own) : "CA.pem";
   const secrets = hasTls ? ` --cacert ${ca}${certificate}` : "";
@@ -97,16 +94,13 @@ function commandsToTry(world: World, clients: readonly string[], { serve, ownCer
   ];
 }
 
-/**
- * Returns the command with which this program was started, so that the examples work in the same
- * place.
- */
+/** Returns the command that started this process, so that the examples work from the same directory. */
 function programName({ environment }: World): string {
   const [, file = ""] = process.argv;
   const name = path.basename(file);
   const relative = path.relative(process.cwd(), file);
   if (name === "main.js") return `node ${relative}`;
-  // npm puts the command on the PATH of this process only. Suggesting npx would download a package
-  // of this name in any directory where it is not installed.
+  // npm adds the command to the PATH of this process only. Don't suggest npx: in a directory where
+  // the package is not installed, it would download a package of that name.
   return environment["npm_command"] === undefined ? name : relative;
 }

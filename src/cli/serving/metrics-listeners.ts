@@ -1,6 +1,6 @@
 /**
- * Serves /metrics, /health, /livez and /readyz on separate ports (--listen-metrics-urls). A
- * monitoring system then needs no access to the port on which data can be written.
+ * Serves /metrics, /health, /livez and /readyz on separate ports (--listen-metrics-urls), so that
+ * monitoring needs no access to the port that accepts writes.
  */
 import { createServer, type RequestListener, type Server as HttpServer } from "node:http";
 import { createServer as createHttpsServer, Server as HttpsServer } from "node:https";
@@ -24,7 +24,7 @@ import { listenFailure } from "./port-check.ts";
 const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 const BODY_BYTES_MAX = 1_024;
 const BODIES_BYTES_MAX = 1 << 20;
-/** The bytes of all answers that nobody reads. */
+/** Limit on the total size of responses that clients have not yet read. */
 const ANSWERS_BYTES_MAX = 8 << 20;
 const CONNECTIONS_MAX = 1_000;
 /** A connection is closed if it has more requests in flight. */
@@ -33,14 +33,12 @@ const TIMEOUT_MS = 20_000;
 const LIMITS = { headersTimeout: TIMEOUT_MS, requestTimeout: TIMEOUT_MS, maxHeaderSize: 16_384 };
 
 export interface MetricsListeners {
-  /** The URLs at which it listens. */
+  /** The URLs being listened on. */
   readonly addresses: readonly string[];
   close(): Promise<void>;
 }
 
-/**
- * Listens at all the addresses. If one fails, it closes the others and rejects with an ExitError.
- */
+/** Listens on all addresses. If one fails, closes the others and rejects with an ExitError. */
 export async function openMetricsListeners(server: Server, { metrics: places, serve }: NodeConfig): Promise<MetricsListeners> {
   const named = typeof serve.http === "object" ? serve.http : {};
   const { allowedHosts = [], allowedOrigins = [] } = named;
@@ -86,7 +84,7 @@ export async function openMetricsListeners(server: Server, { metrics: places, se
     if (server instanceof HttpsServer) {
       secure.push(server);
       handshakes.push(new Handshakes(server));
-      // This listener must come before the one that reads requests. It also notes the peer.
+      // Must run before the listener that reads requests. Also records the peer.
       server.prependListener("secureConnection", (socket) => isRefused(socket, tls) || callPeerOf(socket));
     }
     answerHalfClosed(server);

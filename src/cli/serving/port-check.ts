@@ -1,7 +1,7 @@
 /**
- * Checks that the ports are free before the engine is opened. Otherwise a mistake in a port would
- * still found a new cluster. If another process takes a port after the check, opening it reports
- * that.
+ * Checks that the ports are free before the engine opens; otherwise a mistyped port would still
+ * bootstrap a new cluster. If another process takes a port after the check, the real listen reports
+ * it.
  */
 import { createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -15,8 +15,8 @@ import { EXIT, ExitError } from "../exit.ts";
 const PORT_POLL_MS = 20;
 
 /**
- * Waits up to `waitMs` while a port is taken. Rejects with an ExitError that names the setting and
- * the address. Sockets in the file system are not checked, because a stale one is replaced.
+ * Waits up to `waitMs` for ports that are in use. Rejects with an ExitError naming the setting and
+ * the address. Unix sockets are not checked, because a stale one is replaced.
  */
 export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs: number): Promise<void> {
   const until = performance.now() + waitMs;
@@ -43,7 +43,7 @@ export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs:
   }
 }
 
-/** Rejects with the error of listening there. If the port is taken, it tries until `until`. */
+/** Rejects with the listen error. Retries until `until` while the port is in use. */
 async function tryPort(place: Address, until: number): Promise<void> {
   for (;;) {
     try {
@@ -60,12 +60,12 @@ async function tryPort(place: Address, until: number): Promise<void> {
   }
 }
 
-/** Returns the error for a listener that cannot be opened. It names the setting. */
+/** Returns the error for a failed listen, naming the setting. */
 export function listenFailure(error: unknown, setting: string, shown: string): ExitError {
   const { code, message } = error as NodeJS.ErrnoException;
   const reason = code === "EADDRINUSE" ? `another process listens on ${shown}` : `${shown}: ${message}`;
-  // The address is not one of this machine, or the user may not listen there. The settings must
-  // change, and waiting does not help.
+  // The address is not local, or this user may not listen on it. Retrying won't help; the
+  // configuration must change.
   const isSetting = code === "EADDRNOTAVAIL" || EngineError.is(error);
   return new ExitError(isSetting ? EXIT.usage : EXIT.refused, `${setting}: ${reason}`, { cause: error });
 }

@@ -11,7 +11,7 @@ import { Program } from "../test/processes.ts";
 const dist = fileURLToPath(new URL("../..", import.meta.url));
 
 test(
-  "a server needs no package, caches its code where it can, and replaces a damaged cache",
+  "a server needs no packages, caches its code where possible, and replaces a corrupt cache",
   { skip: process.platform === "win32" },
   async (context) => {
     const home = mkdtempSync(path.join(tmpdir(), "prepared-"));
@@ -23,13 +23,14 @@ test(
         filter: (file) => path.basename(file) !== "cache",
       });
     writeFileSync(path.join(home, "package.json"), '{ "type": "module" }');
-    // With a file in its place not even root can make the directory, as in a read-only installation.
+    // A file at this path stops even root from creating the directory, as in a read-only
+    // installation.
     writeFileSync(path.join(home, "dist/serve/cache"), "");
     const cache = path.join(home, "d-engine");
     const files = (): string[] => (existsSync(cache) ? readdirSync(cache) : []).filter((name) => name.endsWith(".v8")).toSorted();
     const inodes = (): number[] => files().map((name) => statSync(path.join(cache, name)).ino);
 
-    /** Runs a server until `isDone`, and returns what the server before it has written. */
+    /** Runs a server until `isDone`, and returns the value written by the previous run. */
     const run = async (value: string, isDone: () => boolean): Promise<string> => {
       const [url, peer] = (await freePorts(2)).map((port) => `http://127.0.0.1:${port}`);
       const flags = [`--data-dir=${home}/data`, `--listen-client-urls=${url}`, `--listen-peer-urls=${peer}`];
@@ -52,13 +53,13 @@ test(
     const damaged = path.join(cache, files().at(-1)!);
     writeFileSync(damaged, readFileSync(damaged).fill(0xff, 200));
     assert.equal(await run("second", () => inodes().at(-1) !== first.at(-1)), "first");
-    // The program's own script starts before that of the node, so it would have been written by now.
+    // The CLI's script starts before the node's, so its cache would have been rewritten by now.
     const program = files().findIndex((name) => name.startsWith("program"));
     assert.equal(inodes()[program], first[program], "V8 has accepted the cache that was whole");
   },
 );
 
-test("no import() reaches the code that answers calls, which would make that code slower", () => {
+test("no import() reaches the request path, where it would add overhead", () => {
   for (const name of ["program", "worker", "disk-worker"])
     assert.doesNotMatch(
       readFileSync(path.join(dist, `serve/${name}.script`), "latin1"),

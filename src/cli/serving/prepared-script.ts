@@ -1,6 +1,6 @@
 /**
- * Runs one of the scripts that the build prepares for `serve`: that of the program, or that of a
- * thread. Each is one function with all modules in it (scripts/bundle.mjs). V8's code for it is
+ * Runs one of the scripts prebuilt for `serve`, for either the main thread or a worker. Each is a
+ * single function containing all its modules (scripts/bundle.mjs), so that its V8 code can be
  * cached, which Node.js 20 cannot do for a module.
  */
 import { readFileSync } from "node:fs";
@@ -15,24 +15,24 @@ import { CodeCache } from "./code-cache.ts";
 import { optimiseLate, postponeBound } from "./v8-tuning.ts";
 
 /**
- * The cache is written this long after the start. V8 compiles a function at its first call, so by
- * then the cache has the functions that a start and the first calls need.
+ * Delay from startup to writing the cache. V8 compiles functions on first call, so by then the
+ * cache covers startup and the first requests.
  */
 const WRITE_AFTER_MS = 2_000;
-/** A write that V8's settings prevent is tried again this often, for about a minute. */
+/** Number of retries, about a minute's worth, while modified V8 flags prevent the write. */
 const FURTHER_ATTEMPTS = 30;
-/** Under this name the threads inherit the places, because they get no environment variables. */
+/** Key under which workers inherit the cache locations, since they get no environment variables. */
 const PLACES = "d-engine: code cache";
 
 interface Places {
   readonly directories: readonly string[];
-  /** Names the build of Node.js and its flags. V8 refuses code that was made with other flags. */
+  /** Identifies the Node.js build and flags. V8 rejects code compiled under different flags. */
   readonly runtime: string;
 }
 
 type ScriptFunction = (require: NodeJS.Require, moduleUrl: string, importModule: (name: string) => Promise<unknown>) => void;
 
-/** Runs the script with this name. `dist` is the directory of the package's compiled files. */
+/** Runs the named script. `dist` is the directory of the package's compiled files. */
 export function runPreparedScript(dist: string, name: string): void {
   if (isMainThread) setEnvironmentData(PLACES, findPlaces(dist));
   const { directories, runtime } = getEnvironmentData(PLACES) as Places;
@@ -40,21 +40,25 @@ export function runPreparedScript(dist: string, name: string): void {
   const source = readFileSync(filename);
   const cache = new CodeCache(directories, name, crc32(source, crc32(runtime)));
   const cachedData = cache.read();
-  // The build writes only ASCII.
+  // The build output is pure ASCII.
   const script = new Script(source.toString("latin1"), { filename, ...(cachedData === undefined ? {} : { cachedData }) });
   if (directories.length > 0 && (cachedData === undefined || script.cachedDataRejected === true)) writeLater(cache, script);
   const moduleUrl = pathToFileURL(path.join(dist, "index.js")).href;
   (script.runInThisContext() as ScriptFunction)(createRequire(filename), moduleUrl, importModule);
-  // The disk's thread starts last, and is about to read the data. serving.ts resets the setting when the engine is open.
+  // The disk thread starts last and is about to load the data. serving.ts resets the flag once the
+  // engine is open.
   if (name === "disk-worker") optimiseLate(true);
 }
 
-/** Imports for a script, which cannot do so itself. */
+/** Dynamic import on behalf of a script, which cannot use import() itself. */
 function importModule(name: string): Promise<unknown> {
   return import(name);
 }
 
-/** Waits for a moment in which V8 has the settings of a start (v8-tuning.ts). The next start would refuse any other code. */
+/**
+ * Writes the cache once V8's flags match those at startup (v8-tuning.ts); the next start would
+ * reject any other code.
+ */
 function writeLater(cache: CodeCache, script: Script): void {
   const tag = cachedDataVersionTag();
   const attempt = (left: number): void => {
@@ -65,7 +69,7 @@ function writeLater(cache: CodeCache, script: Script): void {
   if (isMainThread) postponeBound(2 * WRITE_AFTER_MS);
 }
 
-/** The user's own directory for caches serves installations that cannot be written. */
+/** The user's cache directory is the fallback for read-only installations. */
 function findPlaces(dist: string): Places {
   // oxlint-disable-next-line node/no-process-env -- this runs before the program has read its settings
   const { HOME = "", XDG_CACHE_HOME = path.join(HOME, ".cache"), NODE_OPTIONS, NODE_DISABLE_COMPILE_CACHE } = process.env;

@@ -1,4 +1,4 @@
-/** Carries out what `d-engine auth recover` asks for (root-recovery.ts). */
+/** Executes requests left by `d-engine auth recover` (root-recovery.ts). */
 import { changeAccounts } from "../../client/auth/auth-calls.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
 import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
@@ -9,11 +9,11 @@ import { pause } from "../pause.ts";
 import { leaveRecoveryAnswer, takeRecoveryRequest } from "../root-recovery.ts";
 import type { ServerLog } from "./server-log.ts";
 
-/** The server looks for a request this often. That also bounds the attempts. */
+/** Polling interval for requests, which also rate-limits attempts. */
 const LOOK_MS = 1_000;
 const CHANGE_MS = 5_000;
 
-/** Looks for requests until the signal. Resolves after the first look, and never rejects. */
+/** Polls for requests until the signal aborts. Resolves after the first poll and never rejects. */
 export async function followRecoveryRequests(
   engine: Engine,
   directory: string,
@@ -22,13 +22,14 @@ export async function followRecoveryRequests(
 ): Promise<void> {
   let told: string | undefined;
   const look = async (): Promise<void> => {
-    // Without a leader the request stays, and its command can say that nothing was changed.
+    // Without a leader, leave the request in place so that the command can report that nothing
+    // changed.
     if (engine.state.kind === "noQuorum") return;
     try {
       await recoverRoot(engine, directory, log);
       told = undefined;
     } catch (error) {
-      // A file that cannot be removed must not fill the log.
+      // Don't let a file that cannot be removed flood the log.
       if (told !== messageOf(error)) log.write("error", "a request of auth recover is refused", { reason: messageOf(error) });
       told = messageOf(error);
     }

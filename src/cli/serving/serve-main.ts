@@ -1,6 +1,6 @@
 /**
- * The program when its command is `serve`. The build makes one script of this file. It names no
- * other command, because the bundler makes slower code of each module that any import() reaches.
+ * The CLI entry point for `serve`, bundled into a single script. It references no other command,
+ * because the bundler emits slower code for every module reachable through import().
  */
 import { serveOf } from "../commands/serve-command.ts";
 import { runInProcess } from "../process-world.ts";
@@ -9,6 +9,6 @@ import { logFailure } from "./server-log.ts";
 import { runServe } from "./serving.ts";
 
 const command = serveOf({ run: runServe, fail: (...failure) => Promise.resolve(logFailure(...failure)) });
-// A command line that was written for etcd does not name the command.
+// An etcd-style command line has no subcommand.
 const rest = process.argv.slice(process.argv[2] === "serve" ? 3 : 2);
 void runInProcess((world) => runCommand(command, rest, world));

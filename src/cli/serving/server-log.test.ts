@@ -51,12 +51,12 @@ test("messages below the level are not logged", () => {
   assert.equal(logged("text", false, "error").length, 0);
 });
 
-test("the value of a field cannot look like another line or another field", () => {
+test("a field value cannot forge another line or field", () => {
   const [, odd = ""] = logged("text", false);
   assert.ok(odd.endsWith(String.raw`odd name="a b\n2026 error \"forged\"" ok=true`), odd);
 });
 
-test("a log goes on in a new file after the old one was moved away, and a file that cannot be written is refused", (t) => {
+test("logging continues in a new file after rotation, and an unwritable file is rejected", (t) => {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-log-"));
   t.after(() => rmSync(directory, { recursive: true, force: true }));
   const file = path.join(directory, "log");
@@ -72,7 +72,7 @@ test("a log goes on in a new file after the old one was moved away, and a file t
   log.write("info", "three");
   const wordsIn = (name: string): readonly string[] => readFileSync(name, "utf8").match(/(?<=info {2})\w+/g) ?? [];
   assert.deepEqual([wordsIn(`${file}.1`), wordsIn(file)], [["one", "two"], ["three"]]);
-  // logrotate does the same with copytruncate.
+  // This is what logrotate's copytruncate does.
   truncateSync(file);
   log.write("info", "four");
   assert.match(readFileSync(file, "utf8"), /^\d\S+ info {2}four\n$/);

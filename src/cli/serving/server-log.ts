@@ -1,6 +1,6 @@
 /**
- * The server's own log. On a terminal it has lines for people, and otherwise one JSON object on
- * each line. It goes to standard error, unless log-outputs names another place.
+ * The server's log: human-readable lines on a terminal, and otherwise one JSON object per line.
+ * Written to stderr unless log-outputs says otherwise.
  */
 import { messageOf } from "../../errors.ts";
 import { pino } from "pino";
@@ -15,22 +15,19 @@ export type LogFormat = "text" | "json";
 export interface ServerLog {
   readonly format: LogFormat;
   write(level: LogLevel, message: string, fields?: LogFields): void;
-  /** Reopens the files, after they were moved for example. */
+  /** Reopens the log files, for example after rotation. */
   reopen(): void;
 }
 
 const ORDER = ["debug", "info", "warn", "error"];
 
-/**
- * Quotes a value that would otherwise look like another line or field. Names and reasons can come
- * from others.
- */
+/** Quotes values that could pass for another line or field. Names and reasons may be untrusted input. */
 function fieldText(value: string | number | boolean): string {
   const text = String(value);
   return /^[^\s"=\p{C}]+$/u.test(text) ? text : JSON.stringify(text);
 }
 
-/** Throws ExitError (refused) if a file cannot be written. */
+/** Throws ExitError (refused) if a file is not writable. */
 export function createServerLog(world: World, settings: Pick<NodeConfig, "logLevel" | "logFormat" | "logOutputs">): ServerLog {
   const outputs = settings.logOutputs.map((output) => openOutput(output, world));
   const writeLine = (line: string): void => {
@@ -66,7 +63,7 @@ export function createServerLog(world: World, settings: Pick<NodeConfig, "logLev
   return { format, write: (level, message, fields = {}) => logger[level](fields, message), reopen };
 }
 
-/** The default format: text if a person reads, and otherwise JSON. */
+/** The default format: text on a terminal, otherwise JSON. */
 function formatOf(world: World): LogFormat {
   return world.isTerminal.stderr ? "text" : "json";
 }
@@ -76,7 +73,7 @@ interface LogOutput {
   reopen(): void;
 }
 
-/** etcd's names for standard error. A journal reads what a service writes there. */
+/** etcd's aliases for stderr. The systemd journal captures a service's stderr. */
 const STANDARD_ERROR: ReadonlySet<string> = new Set(["default", "stderr", "systemd/journal"]);
 
 function openOutput(output: string, world: World): LogOutput {
@@ -84,7 +81,7 @@ function openOutput(output: string, world: World): LogOutput {
   if (output === "stdout") return { write: (line) => void world.print(`${line}\n`), reopen: () => {} };
   try {
     const file = pino.destination({ dest: output, sync: true });
-    // A full disk must not end the server. The error goes to standard error.
+    // A full disk must not crash the server, so report the error on stderr.
     file.on("error", (error: Error) => world.say(`the log cannot be written to ${output}: ${error.message}`));
     return { write: (line) => void file.write(`${line}\n`), reopen: () => file.reopen() };
   } catch (error) {
@@ -93,9 +90,8 @@ function openOutput(output: string, world: World): LogOutput {
 }
 
 /**
- * Logs why a server did not start, before its settings are known. The command line or the
- * environment may ask for JSON. Returns false if they do not. Then the program prints the error as
- * text.
+ * Logs a startup failure that occurred before the settings were parsed, if the command line or
+ * environment selects JSON. Otherwise returns false, and the CLI prints the error as text.
  */
 export function logFailure(message: string, args: readonly string[], world: World): boolean {
   const [, flag] = /(?:^| )--?log-format[= ](\S+)/.exec(args.join(" ")) ?? [];

@@ -1,6 +1,6 @@
 /**
- * Runs the server: opens the engine and its listeners, reports that, and closes them in order.
- * This file is loaded only for `serve`, so that other commands start faster.
+ * Runs the server: opens the engine and its listeners, announces them, and shuts them down in
+ * order. Loaded only for `serve`, so that other commands start faster.
  */
 import { existsSync } from "node:fs";
 import path from "node:path";
@@ -29,22 +29,22 @@ import { syncTimeMs } from "./disk-pace.ts";
 import { boundYoungGeneration, optimiseLate } from "./v8-tuning.ts";
 
 /**
- * Runs the server from its command line to its end. Rejects only if there is no log yet that could
- * have the reason.
+ * Runs the server from argument parsing to shutdown. Rejects only on errors that occur before the
+ * log exists.
  */
 export async function runServe(line: CommandLine, world: World): Promise<ExitCode> {
   const { settings, remarks } = await readConfig(line, world, true);
   const log = createServerLog(world, settings);
-  // This comes first. A program that moves the log's files sends SIGHUP at any time, and without a
-  // listener the signal would end the server.
+  // Register this first: log rotation can send SIGHUP at any time, and an unhandled SIGHUP would
+  // kill the server.
   world.onHangup(() => log.reopen());
   if (log.format === "json") world.onNodeMessage((level, text) => log.write(level, text));
   for (const { level, text } of remarks) log.write(level, text);
   try {
-    // A process that still has the directory also has the ports.
+    // A process that still holds the directory also holds the ports.
     const hasWaited = await awaitDirectory(settings.engine, log, world.signal);
     if (world.signal.aborted) return EXIT.done;
-    // The ports are checked before the engine is opened, because opening may found a new cluster.
+    // Check the ports first, because opening the engine may bootstrap a new cluster.
     await checkPorts(settings, hasWaited ? PORTS_AFTER_MS : 0);
     if (settings.forcesNewCluster) await forceNewCluster(settings.engine, log, world.signal);
     await runServer(settings, log, world);
@@ -56,15 +56,14 @@ export async function runServe(line: CommandLine, world: World): Promise<ExitCod
   }
 }
 
-/** A process that was killed may give its directory free a moment before its ports. */
+/** A killed process may release its directory slightly before its ports. */
 const PORTS_AFTER_MS = 5_000;
-/** How often the server looks whether the directory is free. */
+/** Polling interval while waiting for the directory. */
 const DIRECTORY_POLL_MS = 100;
 
 /**
- * Waits while another process has the data directory, until the time of wait-for-dir is over or a
- * signal comes. Returns whether it has waited. Rejects with IN_USE if the directory is still not
- * free.
+ * Waits while another process holds the data directory, until wait-for-dir elapses or a signal
+ * arrives. Returns whether it had to wait. Rejects with IN_USE if the directory is still held.
  */
 async function awaitDirectory(
   { dataDir, waitForDirMs = 0 }: NodeConfig["engine"],
@@ -81,14 +80,14 @@ async function awaitDirectory(
     if (performance.now() >= until) throw inUse;
     if (!hasWaited) log.write("info", `${inUse.message}: waiting until it is free`, { waitMs: waitForDirMs });
     // oxlint-disable-next-line no-await-in-loop -- the same
-    // The signal is checked next.
+    // The next iteration checks the signal.
     await sleep(DIRECTORY_POLL_MS, undefined, { signal }).catch(() => {});
   }
 }
 
 /**
- * Makes a new cluster of one from the data of this member. A member for which this was done once
- * may have others beside it by then, so that a later start with the same setting changes nothing.
+ * Creates a new single-member cluster from this member's data. This happens at most once: other
+ * members may have joined since, so a later start with the same setting is a no-op.
  */
 async function forceNewCluster({ dataDir }: NodeConfig["engine"], log: ServerLog, signal: AbortSignal): Promise<void> {
   const directory = path.resolve(String(dataDir));
@@ -106,15 +105,15 @@ async function forceNewCluster({ dataDir }: NodeConfig["engine"], log: ServerLog
   log.write("warn", "force-new-cluster has made a new cluster of this member alone. Remove the setting", { ...recovered });
 }
 
-/** If a sync takes longer than this, people notice that each write waits for the disk. */
+/** Fsync latency above which users notice that every write waits for the disk. */
 const SLOW_SYNC_MS = 20;
 /**
- * How often the certificates of auto-tls are checked, and renewed if necessary. The engine finds
- * the new files by itself.
+ * Interval for checking and renewing auto-tls certificates. The engine reloads the new files
+ * automatically.
  */
 const DAY_MS = 86_400_000;
 
-/** Resolves when a signal has ended the server and the leadership was handed over. */
+/** Resolves once a signal has stopped the server and leadership has been transferred. */
 async function runServer(settings: NodeConfig, log: ServerLog, world: World): Promise<void> {
   const isKept = settings.engine.dataDir !== "memory:";
   const dataDir = isKept ? path.resolve(String(settings.engine.dataDir)) : "memory: nothing is kept";
@@ -161,10 +160,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
   }
 }
 
-/**
- * At SIGHUP the certificates for members and for clients are read again. The engine logs the
- * result of each.
- */
+/** Reloads the peer and client certificates on SIGHUP. The engine logs each result. */
 function rereadAtHangup(engine: Engine, log: ServerLog, world: World): void {
   world.onHangup(() => {
     if (internalsOf(engine)?.certificates.reread() === 0) log.write("info", "SIGHUP: there are no certificates to reread");
@@ -172,8 +168,8 @@ function rereadAtHangup(engine: Engine, log: ServerLog, world: World): void {
 }
 
 /**
- * Logs that a majority answers. Programs that start the server may wait for this line, as they do
- * with etcd. `recover` comes first, so that root can log in with a password from `auth recover` then.
+ * Logs that a quorum is available. As with etcd, programs that start the server may wait for this
+ * line. `recover` runs first, so that a root password set by `auth recover` already works by then.
  */
 function announceReady(
   engine: Engine,
@@ -192,11 +188,11 @@ function announceReady(
       }
       notifyReady(world, log);
     },
-    () => {}, // The server ends before it is ready. The reason is logged elsewhere.
+    () => {}, // Stopped before becoming ready; the reason is logged elsewhere.
   );
 }
 
-/** Resolves at a signal. Rejects if the member has failed or was removed. */
+/** Resolves on a signal. Rejects if the member fails or is removed. */
 async function ended(engine: Engine, signal: AbortSignal): Promise<void> {
   try {
     for await (const state of engine.stateChanges({ signal })) {

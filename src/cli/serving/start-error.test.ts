@@ -1,7 +1,4 @@
-/**
- * Tests what `serve` says when it does not start. A mistake in the settings must leave nothing
- * behind.
- */
+/** Tests the startup errors of `serve`. A configuration mistake must leave nothing behind. */
 import assert from "node:assert/strict";
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -12,7 +9,7 @@ import { inSettings, startError } from "./start-error.ts";
 import { temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/world.ts";
 
-test("errors name the settings of the program in place of the engine's options", () => {
+test("errors name CLI settings instead of engine options", () => {
   assert.equal(inSettings("a `bootstrap` list cannot change who is in it"), "a initial-cluster cannot change who is in it");
   assert.equal(
     inSettings("electionTimeoutMs: at least three times heartbeatMs"),
@@ -20,7 +17,7 @@ test("errors name the settings of the program in place of the engine's options",
   );
 });
 
-test("the error of a server that did not start does not say that something may have been done", () => {
+test("a startup error does not claim that something may have been applied", () => {
   const failed = new EngineError(
     "DISK_FAILED",
     "the disk failed: x",
@@ -34,7 +31,7 @@ test("the error of a server that did not start does not say that something may h
   assert.equal(startError(other), other);
 });
 
-test("a server with an invalid certificate does not found a cluster", async (context) => {
+test("a server with an invalid certificate does not bootstrap a cluster", async (context) => {
   const dataDir = path.join(temporaryDirectory(context), "data");
   const { code, stderr } = await run([
     ...["serve", "--data-dir", dataDir, "--listen-client-urls", "https://127.0.0.1:0"],
@@ -45,7 +42,7 @@ test("a server with an invalid certificate does not found a cluster", async (con
   assert.equal(existsSync(dataDir), false);
 });
 
-test("the data directory of an etcd is refused, and is not changed", async (context) => {
+test("an etcd data directory is rejected and left untouched", async (context) => {
   const dataDir = temporaryDirectory(context);
   mkdirSync(path.join(dataDir, "member", "wal"), { recursive: true });
   const { code, stderr } = await run(["serve", "--data-dir", dataDir, "--listen-client-urls", "http://127.0.0.1:0"]);
@@ -54,7 +51,7 @@ test("the data directory of an etcd is refused, and is not changed", async (cont
   assert.deepEqual(readdirSync(dataDir), ["member"]);
 });
 
-test("a data directory that is a file is refused, and the error names it", async (context) => {
+test("a data directory that is a file is rejected, with its path in the error", async (context) => {
   const file = path.join(temporaryDirectory(context), "file");
   writeFileSync(file, "");
   const { code, stderr } = await run(["serve", "--data-dir", file, "--listen-client-urls", "http://127.0.0.1:0"]);

@@ -1,7 +1,4 @@
-/**
- * Translates the engine's errors for the person who started `serve`. The engine names its options,
- * and here they are settings.
- */
+/** Translates engine errors for the operator of `serve`, replacing API option names with setting names. */
 import { EngineError } from "../../errors.ts";
 import { EXIT, ExitError, exitOf } from "../exit.ts";
 
@@ -48,14 +45,14 @@ const SETTING_OF: readonly (readonly [option: RegExp, setting: string])[] = [
   [/\btls\.ca\b/g, "trusted-ca-file"],
 ];
 
-/** Replaces the names of options in a text by the names of settings. */
+/** Replaces option names in `text` with the corresponding setting names. */
 export function inSettings(text: string): string {
   return SETTING_OF.reduce((so, [option, setting]) => so.replace(option, setting), text);
 }
 
 /**
- * Returns the error with which the program ends. The engine was not asked to do anything yet, so
- * nothing can have been done.
+ * Returns the error to exit with. No request has reached the engine yet, so nothing can have been
+ * applied.
  */
 export function startError(error: unknown): unknown {
   if (!EngineError.is(error)) return error;

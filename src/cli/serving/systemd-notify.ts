@@ -1,18 +1,18 @@
 /**
- * Tells systemd that the server is ready. Units with Type=notify wait for a datagram at the socket
- * that NOTIFY_SOCKET names. Node.js has no such sockets. So the program systemd-notify, which
- * comes with systemd, sends the datagram.
+ * Notifies systemd that the server is ready. Units with Type=notify wait for a datagram on
+ * NOTIFY_SOCKET. Node.js has no Unix datagram sockets, so this delegates to systemd-notify, which
+ * ships with systemd.
  */
 import { execFile } from "node:child_process";
 import type { World } from "../command.ts";
 import type { ServerLog } from "./server-log.ts";
 
-/** systemd-notify only sends one datagram. It is stopped if it takes longer than this. */
+/** Timeout for systemd-notify, which only has to send one datagram. */
 const TIMEOUT_MS = 10_000;
 
 /**
- * Does nothing if NOTIFY_SOCKET is not set. An error is logged, because without the message
- * systemd ends the server after TimeoutStartSec.
+ * No-op unless NOTIFY_SOCKET is set. Failures are logged, because without the notification systemd
+ * kills the server after TimeoutStartSec.
  */
 export function notifyReady({ environment }: World, log: ServerLog): void {
   const socket = environment["NOTIFY_SOCKET"];

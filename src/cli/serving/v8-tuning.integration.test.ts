@@ -2,7 +2,10 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 
-/** Runs a program that keeps a few objects alive at each collection, as a server does. Returns its young generation in MiB. */
+/**
+ * Runs a program that, like a server, keeps a few objects alive across each collection. Returns the
+ * size of its young generation in MiB.
+ */
 function youngMiB(start: string, ...flags: readonly string[]): number {
   const program = `
     import { cachedDataVersionTag, getHeapSpaceStatistics } from "node:v8";
@@ -25,12 +28,12 @@ function youngMiB(start: string, ...flags: readonly string[]): number {
   return Number(stdout);
 }
 
-test("the young generation stays small, and cached code is good again after an opening", () => {
+test("the young generation stays small, and cached code is valid again after startup", () => {
   const unbound = youngMiB("");
   assert.ok(youngMiB("boundYoungGeneration();") <= unbound / 2);
   assert.ok(youngMiB("postponeBound(1); boundYoungGeneration();") > unbound / 2);
 });
 
-test("a budget that the operator has chosen stays", { skip: !process.versions.v8.startsWith("11.") }, () => {
+test("an interrupt budget set by the operator is preserved", { skip: !process.versions.v8.startsWith("11.") }, () => {
   youngMiB("", "--interrupt-budget=5000");
 });

@@ -1,10 +1,10 @@
 /**
- * Two settings of V8 that the program changes while it runs. An embedded engine changes none,
- * because the process is not its own.
+ * Two V8 flags that the CLI changes at runtime. An embedded engine changes neither, because it does
+ * not own the process.
  *
- * The settings hold for all threads. While one differs from its default, V8 refuses cached code.
- * That would cost a thread about 45 ms at its start, so both are changed only after the threads of
- * the engine have started. A thread that starts later, such as one for passwords, may pay that.
+ * The flags apply to all threads, and V8 rejects cached code while either differs from its default.
+ * That would add about 45 ms to a thread's startup, so they are changed only after the engine's
+ * threads have started. Threads started later, such as password workers, may pay that cost.
  */
 import { PerformanceObserver } from "node:perf_hooks";
 import { getHeapSpaceStatistics, setFlagsFromString } from "node:v8";
@@ -12,40 +12,39 @@ import { getEnvironmentData, setEnvironmentData } from "node:worker_threads";
 
 const V8_MAJOR = Number.parseInt(process.versions.v8, 10);
 
-/** By default, V8 11 considers optimising a function each time it has run this many bytes of its code. */
+/** V8 11's default interrupt budget: bytes of a function's code executed between optimization checks. */
 const BUDGET_BYTES = 67_584;
 const OPENING_BUDGET_BYTES = 1_000_000;
-/** Other threads do not see the flags of Node.js. So they inherit under this name whether a budget is among them. */
+/** Workers cannot see the Node.js flags, so they inherit under this key whether the operator set a budget. */
 const CHOSEN = "d-engine: the operator has chosen a budget";
 if (process.execArgv.some((flag) => /^--?interrupt[-_]budget=/.test(flag))) setEnvironmentData(CHOSEN, true);
 
 /**
- * Makes V8 optimise only the functions that run for long. An opening calls many functions some
- * thousand times and then never again, and compiling them took a quarter of a restart. With
- * later versions of V8 this does nothing, and neither if the operator has chosen a budget.
+ * Makes V8 optimize only long-running functions. Opening the engine calls many functions a few
+ * thousand times and never again, and compiling them took a quarter of the restart time. No-op on
+ * later V8 versions or if the operator set a budget.
  */
 export function optimiseLate(isLate: boolean): void {
   if (V8_MAJOR === 11 && getEnvironmentData(CHOSEN) !== true)
     setFlagsFromString(`--interrupt-budget=${isLate ? OPENING_BUDGET_BYTES : BUDGET_BYTES}`);
 }
 
-/** V8 would let the young generation of the first thread reach 32 MiB on any server that has run for a while. */
+/** By default, the main thread's young generation grows to 32 MiB on any long-running server. */
 const YOUNG_BYTES_ENOUGH = 8 << 20;
-/** It may grow further while collections take more than this share of the time, as with 1,000 calls under way. */
+/** It may keep growing while GC takes more than this share of the time, as with 1,000 calls in flight. */
 const COLLECTING_SHARE_MAX = 0.05;
 const SECOND_MS = 1_000;
-/** The program and the file that runs it each have a copy of this module. They share the pause under this name. */
+/** The CLI and its loader each have a copy of this module, and share the delay under this key. */
 const PAUSE = "d-engine: pause before the bound";
 
-/** Makes a later boundYoungGeneration() wait this long, so that compiled code can be cached first. */
+/** Delays a later boundYoungGeneration() by `ms`, so that compiled code can be cached first. */
 export function postponeBound(ms: number): void {
   setEnvironmentData(PAUSE, ms);
 }
 
 /**
- * Keeps the young generation of this thread small while that costs little. Other threads get a
- * bound when they are started, but the first one can only be stopped from growing. V8 11 to 14 have
- * this setting.
+ * Keeps this thread's young generation small as long as that is cheap. Workers get a limit when
+ * they start, but the main thread can only be stopped from growing. The flag exists in V8 11 to 14.
  */
 export function boundYoungGeneration(): void {
   if (V8_MAJOR > 14) return;

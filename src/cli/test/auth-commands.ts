@@ -1,22 +1,22 @@
-/** Runs commands as a user, in the process of the test. Their words are separated by blanks. */
+/** Runs space-separated command lines in-process as a given user. */
 import assert from "node:assert/strict";
 import { EventEmitter, once } from "node:events";
 import type { Ending } from "../../server/test/wire.ts";
 import { EXIT, type ExitCode } from "../exit.ts";
 import { run, type Ran, type RunOptions } from "./world.ts";
 
-/** With these flags a server is ready soon, and checks passwords quickly. */
+/** Flags for fast startup and cheap password checks. */
 export const QUICK_AUTH: readonly string[] = ["--heartbeat-interval", "50", "--election-timeout", "500", "--bcrypt-cost", "4"];
 
 export interface Asker {
   ask(command: string, options?: RunOptions): Promise<Ran>;
-  /** Asserts that the command is done, and what it prints. */
+  /** Asserts that the command succeeds with the given output. */
   says(command: string, stdout: string | RegExp, options?: RunOptions): Promise<void>;
-  /** Asserts that the command ends with this code and this message, and prints no result. */
+  /** Asserts that the command exits with the given status and message, and prints no result. */
   fails(command: string, code: ExitCode, stderr: RegExp, options?: RunOptions): Promise<void>;
 }
 
-/** `user` is NAME:PASSWORD. Without it the commands do not log in. */
+/** `user` is NAME:PASSWORD. If it is omitted, commands do not authenticate. */
 export function askerOf(endpoints: string, user = ""): Asker {
   const ask: Asker["ask"] = (command, options) =>
     run(command.split(" "), { ...options, environment: { D_ENGINE_ENDPOINTS: endpoints, D_ENGINE_USER: user } });
@@ -40,11 +40,11 @@ export interface StartedCommand {
   readonly ended: Promise<Ran>;
   isRunning(): boolean;
   stdout(): string;
-  /** Resolves when the output matches. Rejects if the command ends before that. */
+  /** Resolves when the output matches. Rejects if the command exits first. */
   printed(pattern: RegExp): Promise<void>;
 }
 
-/** Starts a command that runs until a signal. It gets one at the end of the test. */
+/** Starts a command that runs until signaled, and signals it when the test ends. */
 export function startCommand(context: Ending, asker: Asker, command: string): StartedCommand {
   const controller = new AbortController();
   const changes = new EventEmitter();

@@ -1,11 +1,11 @@
 /**
- * Every flag of etcd's server, from the programs themselves: 3.4.45, 3.5.36, 3.6.17 and 3.7.4.
- * VisitAll() over the flag set of etcdmain lists them.
+ * Every etcd server flag, extracted from versions 3.4.45, 3.5.36, 3.6.17 and 3.7.4 by calling
+ * VisitAll() on etcdmain's flag set.
  */
 
 /**
- * The type that Go parses. A "number" is a whole number. A "list" has commas. An "ignored" flag is
- * known to etcd, which ignores it.
+ * The type that Go parses. "number" is an integer, "list" is comma-separated, and "ignored" is a
+ * flag that etcd accepts but ignores.
  */
 export type EtcdFlagKind = "flag" | "text" | "number" | "duration" | "list" | "ignored";
 
@@ -18,8 +18,8 @@ export interface EtcdFlag {
 }
 
 /**
- * Each line has a name, a kind, versions and a default. If the kind or the default of a flag has
- * changed, it has several lines.
+ * One flag per line: name, kind, versions, default. A flag whose kind or default has changed has
+ * several lines.
  */
 const LINES = `
 advertise-client-urls list 3.4-3.7 http://localhost:2379

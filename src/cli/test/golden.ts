@@ -1,6 +1,6 @@
 /**
- * Compares a file with what the program says. With D_ENGINE_WRITE_GOLDEN=1 the file is written
- * instead, so that a person can read the difference.
+ * Compares program output with a golden file. D_ENGINE_WRITE_GOLDEN=1 rewrites the file instead, so
+ * that the diff can be reviewed.
  */
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
@@ -9,7 +9,7 @@ import { fileURLToPath } from "node:url";
 
 const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 
-/** `file` is a path from the root of the repository. */
+/** `file` is relative to the repository root. */
 export function assertGolden(file: string, text: string): void {
   const full = path.join(ROOT, file);
   if (process.env["D_ENGINE_WRITE_GOLDEN"] === "1") writeFileSync(full, text);

@@ -1,19 +1,16 @@
-/** A name server for tests. It knows only SRV records, and ends with its test. */
+/** A DNS server for tests that serves only SRV records and closes when its test ends. */
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
 import type { TestContext } from "node:test";
 
-/** Maps the name of a record to its targets. */
+/** Maps a record name to its targets. */
 export type SrvRecords = Readonly<Record<string, readonly (readonly [host: string, port: number])[]>>;
 
 const HEADER_BYTES = 12;
 const SRV = 33;
 const NAME_ERROR = 3;
 
-/**
- * Returns the address of the name server, as dns.setServers() takes it. It answers that every
- * other name does not exist.
- */
+/** Returns the server's address in the format of dns.setServers(). Names not in `records` get NXDOMAIN. */
 export async function startNameServer(context: Pick<TestContext, "after">, records: SrvRecords): Promise<string> {
   const socket = createSocket("udp4");
   socket.on("message", (query, { port, address }) => socket.send(answerTo(query, records), port, address));
@@ -24,8 +21,8 @@ export async function startNameServer(context: Pick<TestContext, "after">, recor
 }
 
 /**
- * Answers as RFC 1035, 4 says. The answer repeats the question, and has one record for each
- * target. The name in a record points at the name in the question.
+ * Builds a response per RFC 1035 §4: the question, followed by one record per target whose name is
+ * a pointer to the name in the question.
  */
 function answerTo(query: Buffer, records: SrvRecords): Buffer {
   const labels: string[] = [];

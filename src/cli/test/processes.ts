@@ -1,6 +1,6 @@
 /**
- * Runs programs as processes, usually this one: servers that say when they are ready, and commands
- * with pipes and signals. All of them end with their test.
+ * Runs child processes, usually this CLI: servers that report readiness, and commands with pipes
+ * and signals. Each is terminated when its test ends.
  */
 import { spawn, type ChildProcess } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -12,7 +12,7 @@ import type { Ending } from "../../server/test/wire.ts";
 const MAIN = fileURLToPath(new URL("../main.js", import.meta.url));
 const OUTPUT_TIMEOUT_MS = 100_000;
 
-/** Makes a directory that is removed at the end of the test. */
+/** Creates a directory that is removed when the test ends. */
 export function temporaryDirectory(context: Ending): string {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-cli-"));
   context.after(() => rmSync(directory, { recursive: true, force: true }));
@@ -20,18 +20,18 @@ export function temporaryDirectory(context: Ending): string {
 }
 
 export interface ProgramOptions {
-  /** Another program than this one. */
+  /** A program to run instead of this CLI. */
   readonly command?: readonly string[];
   readonly environment?: Readonly<Record<string, string>>;
   readonly cwd?: string;
-  /** Starts it in its own process group, as a terminal does. */
+  /** Whether to start it in its own process group, as a terminal does. */
   readonly isGroupLeader?: boolean;
 }
 
-/** A running process of the program. */
+/** A running CLI process. */
 export class Program {
   readonly child: ChildProcess;
-  /** Resolves with the exit code, or with the signal that ended the process. */
+  /** Resolves with the exit status, or with the signal that terminated the process. */
   readonly ended: Promise<number | string>;
   #stdout = "";
   #stderr = "";
@@ -39,8 +39,7 @@ export class Program {
   readonly #listeners = new Set<() => void>();
 
   constructor(context: Ending, args: readonly string[], options: ProgramOptions = {}) {
-    // The process gets only the variables that it needs. Variables of the person who runs the
-    // tests could be settings.
+    // Pass only the required variables, because the developer's environment could contain settings.
     const { PATH = "", HOME = "" } = process.env;
     const [file = "", ...first] = options.command ?? [process.execPath, MAIN];
     this.child = spawn(file, [...first, ...args], {
@@ -98,7 +97,7 @@ export class Program {
    * Resolves when the output of the process matches, on either stream. Rejects with that output if
    * the process exits first, or after `timeoutMs`.
    */
-  said(pattern: RegExp, timeoutMs = OUTPUT_TIMEOUT_MS): Promise<RegExpExecArray> {
+  said(pattern: RegExp, timeoutMs: number = OUTPUT_TIMEOUT_MS): Promise<RegExpExecArray> {
     return new Promise((resolve, reject) => {
       const fail = (reason: string): void => {
         this.#listeners.delete(look);
@@ -119,7 +118,7 @@ export class Program {
   }
 }
 
-/** A server with its own data, and the address at which it listens. */
+/** A server with its own data directory, and its listen address. */
 export interface Served {
   readonly program: Program;
   readonly address: string;

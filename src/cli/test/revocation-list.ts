@@ -1,4 +1,4 @@
-/** Makes lists of revoked certificates, as certificate authorities publish them. */
+/** Creates certificate revocation lists (CRLs) like those that CAs publish. */
 import { sign, X509Certificate } from "node:crypto";
 import { AsnConvert } from "@peculiar/asn1-schema";
 import {
@@ -15,7 +15,7 @@ import type { KeyPair } from "../certificates/x509.ts";
 const ECDSA_WITH_SHA256 = "1.2.840.10045.4.3.2";
 const DAY_MS = 86_400_000;
 
-/** Returns a list in DER. It should have been replaced yesterday. `certificates` are PEM. */
+/** Returns a DER-encoded CRL whose next update was due yesterday. `certificates` are PEM. */
 export function revocationList(certificates: readonly string[], issuer: KeyPair): Buffer {
   const revokedCertificates = certificates.map((certificate) => {
     const { serialNumber } = AsnConvert.parse(new X509Certificate(certificate).raw, Certificate).tbsCertificate;

@@ -1,4 +1,4 @@
-/** A cluster for the tests of `d-engine certs`. */
+/** A cluster for testing `d-engine certs`. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import path from "node:path";
@@ -9,9 +9,7 @@ import { run, type Ran } from "./world.ts";
 
 export const NAMES: readonly string[] = ["n1", "n2", "n3"];
 
-/**
- * Three members that use TLS everywhere. They read the certificates from the directory of `certs`.
- */
+/** Three members that use TLS everywhere, with certificates from the `certs` directory. */
 export class SecureCluster {
   readonly servers: Servers;
   readonly endpoints: readonly string[];
@@ -45,7 +43,7 @@ export class SecureCluster {
     );
   }
 
-  /** Waits until every member uses the new certificates, for members and for clients. */
+  /** Waits until every member has loaded the new peer and client certificates. */
   async renewed(times: number): Promise<void> {
     const counts = (): number[] =>
       this.servers.programs().map(({ stderr }) => stderr.split("certificates were reread").length - 1);

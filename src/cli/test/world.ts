@@ -1,7 +1,4 @@
-/**
- * Runs the program in the process of the test, with its streams in memory. The test sees what a
- * command prints and how it ends.
- */
+/** Runs the CLI in-process with in-memory streams, capturing each command's output and exit status. */
 import { Readable } from "node:stream";
 import type { World } from "../command.ts";
 import type { ExitCode } from "../exit.ts";
@@ -10,7 +7,7 @@ import { runProgram } from "../program.ts";
 export interface Ran {
   readonly code: ExitCode;
   readonly stdout: string;
-  /** The output as bytes, for output that is not text. */
+  /** The raw output, for binary data. */
   readonly bytes: Uint8Array;
   readonly stderr: string;
 }
@@ -19,9 +16,9 @@ export interface RunOptions {
   readonly stdin?: string | Uint8Array | Readable;
   readonly environment?: Readonly<Record<string, string>>;
   readonly signal?: AbortSignal;
-  /** It is true if `stdin` is a person at a terminal. */
+  /** Whether `stdin` is an interactive terminal. */
   readonly isAtTerminal?: boolean;
-  /** Is called with each piece of output. */
+  /** Called with each chunk of output. */
   readonly onPrint?: (text: string) => void;
 }
 

@@ -1,45 +1,45 @@
 /**
- * Defines the events of the audit log, and makes a line of each. An event has no place for a
- * value, a password, a token or the text of an error. So none of them can reach a line.
+ * Defines audit events and formats them as lines. An event has no field for a value, password,
+ * token or error message, so none of these can leak into the log.
  */
 import { dateOf } from "../../host/clock.ts";
 import { decodeText } from "../../host/text.ts";
 import type { AuditOutcome, AuditRule } from "./audit-options.ts";
 
-/** A line has at most this many keys, and of each key and each name this many bytes. */
+/** Per-line limits: the number of keys, and the size in bytes of each key and name. */
 const KEYS_MAX = 16;
 export const AUDIT_KEY_BYTES_MAX = 256;
 const NAME_LENGTH_MAX = 256;
 
 /**
- * A key, or with `end` the keys from `key` up to it. An end of one zero byte means no end. Both have
- * one character for each byte.
+ * A key, or the range from `key` up to `end`. An `end` of a single zero byte means unbounded. Both
+ * are byte strings.
  */
 export interface AuditKey {
   readonly key: string;
   readonly end?: string | undefined;
 }
 
-/** One call. */
+/** One audited call. */
 export interface AuditEvent {
-  /** It is undefined for the application, and for a client that has not said who it is. */
+  /** Undefined for the application and for unauthenticated clients. */
   readonly user: string | undefined;
-  /** It is undefined for calls from within the process. */
+  /** Undefined for in-process calls. */
   readonly address: string | undefined;
   readonly operation: string;
   readonly keys?: readonly AuditKey[] | undefined;
-  /** Names what the call is about besides keys, such as a user, a role, a lease or a member. */
+  /** Subjects of the call other than keys, such as a user, role, lease or member. */
   readonly about?: Readonly<Record<string, string>> | undefined;
-  /** The revision of the data after the change. */
+  /** The store revision after the change. */
   readonly revision?: number | undefined;
   readonly outcome: AuditOutcome;
-  /** The code of the error. */
+  /** The error code. */
   readonly code?: string | undefined;
 }
 
 /**
- * Returns the line of an event, with its newline. `head` is the result of lineHeadOf(). The text is
- * joined by hand, because JSON.stringify() of a whole object takes several times as long.
+ * Formats an event as a newline-terminated line. `head` comes from lineHeadOf(). The JSON is
+ * concatenated by hand because JSON.stringify() on a whole object is several times slower.
  */
 export function lineOf(head: string, event: AuditEvent): string {
   const { user, address, operation, keys = [], about, revision, outcome, code } = event;
@@ -54,12 +54,12 @@ export function lineOf(head: string, event: AuditEvent): string {
   return `${line},"outcome":"${outcome}"${textField("code", code)}}\n`;
 }
 
-/** Returns the text with which every line begins: its brace, its time and its member. */
+/** Returns the prefix of every line: the opening brace, time and member. */
 export function lineHeadOf(wallMs: number, member: string): string {
   return `{"time":"${dateOf(wallMs).toISOString()}"${textField("member", member)}`;
 }
 
-/** Returns a field with a comma before it. `name` must need no escaping. */
+/** Formats a field with a leading comma. `name` must not need escaping. */
 function textField(name: string, text: string | undefined): string {
   return text === undefined ? "" : `,"${name}":${JSON.stringify(text.slice(0, NAME_LENGTH_MAX))}`;
 }
@@ -75,7 +75,7 @@ function shownPart(name: string, whole: string): string {
   return text === undefined ? `"${name}Base64":"${btoa(part)}"` : `"${name}":${JSON.stringify(text)}`;
 }
 
-/** Returns a function that tells whether one of the rules leaves an event out. */
+/** Returns a predicate for whether any of the rules omits an event. */
 export function createOmission(rules: readonly AuditRule[]): (event: AuditEvent) => boolean {
   const prepared = rules.map((rule) => ({
     ...rule,
@@ -94,6 +94,6 @@ export function createOmission(rules: readonly AuditRule[]): (event: AuditEvent)
 function isWithin({ key, end }: AuditKey, prefix: string): boolean {
   if (!key.startsWith(prefix)) return false;
   if (end === undefined || end.startsWith(prefix)) return true;
-  // The first key behind the prefix is also an end within it. UTF-8 has no byte 255.
+  // The prefix's own range end also counts as within it. UTF-8 never contains byte 255.
   return end === prefix.slice(0, -1) + String.fromCharCode(prefix.charCodeAt(prefix.length - 1) + 1);
 }

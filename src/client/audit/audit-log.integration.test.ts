@@ -28,7 +28,7 @@ function opened(context: TestContext, options: Partial<AuditOptions> = {}) {
   return { file, warnings, log };
 }
 
-/** The fields of a line that the tests look at. */
+/** The log line fields that the tests inspect. */
 interface Line {
   readonly time: string;
   readonly user: string;
@@ -51,7 +51,7 @@ async function until(isDone: () => boolean): Promise<void> {
   while (!isDone()) await sleep(10);
 }
 
-test("A line has the whole call, and long keys, long lists and long names are cut", async (context) => {
+test("a line records the whole call, truncating long keys, lists and names", async (context) => {
   const { log, file } = opened(context);
   log.record(put(Buffer.from('ä\n"b').toString("latin1"), { revision: 7 }));
   const keys = [{ key: "\xff", end: "z".repeat(1 << 20) }, ...Array.from({ length: 99 }, () => ({ key: "k" }))];
@@ -66,7 +66,7 @@ test("A line has the whole call, and long keys, long lists and long names are cu
   if (process.platform !== "win32") assert.equal(fs.statSync(file).mode & 0o777, 0o600);
 });
 
-test("A rule leaves out only lines that match all of it, and no line with a key beyond its prefixes", async (context) => {
+test("a rule omits only lines that match it fully, and never one with a key outside its prefixes", async (context) => {
   const { log, file } = opened(context, {
     omit: [{ users: ["ada"], prefixes: ["a/"], outcomes: ["ok"] }, { operations: ["X"] }],
   });
@@ -90,7 +90,7 @@ test("A rule leaves out only lines that match all of it, and no line with a key 
   );
 });
 
-test("Options that would leave out everything, or that are misspelt, are refused", () => {
+test("options that are misspelled or would omit everything are rejected", () => {
   for (const omit of [
     [{}],
     [{ users: [] }],
@@ -105,7 +105,7 @@ test("Options that would leave out everything, or that are misspelt, are refused
   for (const options of [{}, null, "file"]) assert.throws(() => resolveAudit(options as never), { code: "INVALID_ARGUMENT" });
 });
 
-test("After the file was moved away, lines go to a new one without a signal", { timeout: 20_000 }, async (context) => {
+test("after the file is moved, lines go to a new file without a signal", { timeout: 20_000 }, async (context) => {
   const { log, file } = opened(context);
   log.record(put("one"));
   await until(() => linesIn(file).length === 1);
@@ -118,7 +118,7 @@ test("After the file was moved away, lines go to a new one without a signal", { 
   );
 });
 
-test("A flood of refusals is counted, and pushes out no change, also from another thread's log", async (context) => {
+test("a flood of denials is counted and displaces no change, even from another thread's log", async (context) => {
   const { log, file } = opened(context, { refusalsPerSecondMax: 10 });
   const other = createAuditLog(linkAuditLog(log), { clock, member: "n1", warn: assert.fail });
   for (let i = 0; i < 1_000; i++) other.record(put("a", { outcome: "unauthenticated" }));
@@ -127,31 +127,35 @@ test("A flood of refusals is counted, and pushes out no change, also from anothe
   await log.close(5_000);
   const lines = linesIn(file);
   const refusals = lines.filter(({ outcome }) => outcome === "unauthenticated").length;
-  // The flood may reach into a next second.
+  // The flood may spill into the next second.
   assert.ok(refusals >= 10 && refusals <= 20, String(refusals));
   assert.deepEqual([lines.at(-2)!.keys[0].key, lines.at(-1)!.droppedLines], ["change", 1_000 - refusals]);
 });
 
-test("On a full disk lines wait up to the bound, and the rest is told when there is room again", LINUX, async (context) => {
-  const { log, file, warnings } = opened(context, { bufferBytesMax: 65_536 });
-  fs.symlinkSync("/dev/full", file);
-  for (let i = 0; i < 2_000; i++) log.record(put(String(i)));
-  await until(() => warnings.length > 0);
-  assert.match(warnings[0]!, /cannot be written.*ENOSPC/);
-  fs.unlinkSync(file);
-  await until(() => linesIn(file).at(-1)?.droppedLines !== undefined);
-  const lines = linesIn(file);
-  assert.ok(fs.statSync(file).size < 66_000);
-  assert.equal(lines.length - 1 + lines.at(-1)!.droppedLines!, 2_000);
-  assert.equal(log.droppedLines, lines.at(-1)!.droppedLines);
-  assert.match(warnings[1]!, /has dropped lines/);
-});
+test(
+  "on a full disk, lines are buffered up to the limit, and drops are reported once space is available",
+  LINUX,
+  async (context) => {
+    const { log, file, warnings } = opened(context, { bufferBytesMax: 65_536 });
+    fs.symlinkSync("/dev/full", file);
+    for (let i = 0; i < 2_000; i++) log.record(put(String(i)));
+    await until(() => warnings.length > 0);
+    assert.match(warnings[0]!, /cannot be written.*ENOSPC/);
+    fs.unlinkSync(file);
+    await until(() => linesIn(file).at(-1)?.droppedLines !== undefined);
+    const lines = linesIn(file);
+    assert.ok(fs.statSync(file).size < 66_000);
+    assert.equal(lines.length - 1 + lines.at(-1)!.droppedLines!, 2_000);
+    assert.equal(log.droppedLines, lines.at(-1)!.droppedLines);
+    assert.match(warnings[1]!, /has dropped lines/);
+  },
+);
 
-test("A pipe that nobody reads loses no line within the bound, and a closed one delays no end", LINUX, async (context) => {
+test("an unread pipe loses no lines within the limit, and a closed one does not delay shutdown", LINUX, async (context) => {
   const { log, file, warnings } = opened(context);
   execFileSync("mkfifo", [file]);
   const reader = fs.openSync(file, fs.constants.O_RDONLY | fs.constants.O_NONBLOCK);
-  // These are several times what a pipe holds.
+  // Several times the pipe's capacity.
   for (let i = 0; i < 2_000; i++) log.record(put(String(i)));
   await sleep(100);
   let text = "";
@@ -160,7 +164,7 @@ test("A pipe that nobody reads loses no line within the bound, and a closed one 
     try {
       text += buffer.toString("utf8", 0, fs.readSync(reader, buffer));
     } catch {
-      // The pipe is empty at the moment.
+      // The pipe is currently empty.
     }
     return text.includes('"1999"') && text.endsWith("\n");
   });

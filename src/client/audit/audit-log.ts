@@ -1,36 +1,36 @@
 /**
- * The audit log, as one thread sees it. It turns events into lines, and hands them to the thread
- * that has opened the engine, which alone writes (audit-writer.ts). So lines never mix.
+ * One thread's view of the audit log. It formats events and forwards the lines to the thread that
+ * opened the engine, which is the only writer (audit-writer.ts), so lines never interleave.
  *
- * Its cost is bounded. All threads count the bytes that wait in one shared number, and drop a line
- * if there is no room for it. A call never waits for its line. So the lines of the last few
- * milliseconds are lost if the process is killed.
+ * Its cost is bounded: all threads track buffered bytes in one shared counter and drop lines that
+ * do not fit. Calls never wait for their line, so the last few milliseconds of lines are lost if
+ * the process is killed.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
 import { createOmission, lineHeadOf, lineOf, type AuditEvent } from "./audit-line.ts";
 import type { AuditSettings } from "./audit-options.ts";
 
-/** Lines are collected for this long, and then handed over together. */
+/** Batching window before lines are forwarded. */
 const COLLECT_MS = 10;
 
-/** The places of the numbers that all threads share: bytes that wait, and lines that were dropped. */
+/** Slots of the counters shared by all threads: buffered bytes and dropped lines. */
 export const AUDIT_COUNT = { waitingBytes: 0, droppedLines: 1 } as const;
 
-/** All threads share this part of the audit log. It can be sent to another thread. */
+/** Audit state shared by all threads. Can be posted to another thread. */
 export interface SharedAudit {
   readonly settings: AuditSettings;
   readonly counts: BigInt64Array;
 }
 
-/** Takes the lines of one thread. */
+/** The sink for one thread's lines. */
 export interface AuditOutlet {
-  /** Takes whole lines. It gets an empty text if lines were only dropped. */
+  /** Accepts complete lines, or an empty string if all lines were dropped. */
   add(lines: string): void;
   /** Resolves within `timeoutMs`. */
   close(timeoutMs: number): Promise<void>;
 }
 
-/** Each thread of an engine with the option `audit` has one. */
+/** One per thread of an engine opened with the `audit` option. */
 export class AuditLog {
   readonly shared: SharedAudit;
   readonly #outlet: AuditOutlet;
@@ -40,10 +40,10 @@ export class AuditLog {
   #lines = "";
   #bytes = 0;
   #timer: Timer | undefined;
-  /** The present second, and how many refusals it has had. */
+  /** The current second and its count of rejected calls. */
   #second = 0;
   #refusals = 0;
-  /** The beginning of the lines of one millisecond. */
+  /** Cached line prefix for the current millisecond. */
   #head = { wallMs: Number.NaN, text: "" };
   #isClosed = false;
 
@@ -55,12 +55,12 @@ export class AuditLog {
     this.#isOmitted = createOmission(shared.settings.omit);
   }
 
-  /** How many lines all threads have dropped since the engine was opened. */
+  /** Lines dropped by all threads since the engine was opened. */
   get droppedLines(): number {
     return Number(Atomics.load(this.shared.counts, AUDIT_COUNT.droppedLines));
   }
 
-  /** Notes a call. The event is not used afterwards. */
+  /** Records a call. The event is not retained. */
   record(event: AuditEvent): void {
     if (this.#isClosed || this.#isOmitted(event)) return;
     this.#timer ??= this.#clock.setTimer(COLLECT_MS, () => this.#handOver());
@@ -81,7 +81,7 @@ export class AuditLog {
     return this.#head.text;
   }
 
-  /** Anybody can cause refusals. So they get only half of the buffer, and leave room for changes. */
+  /** Any client can trigger rejections, so they get only half the buffer, reserving the rest for changes. */
   #roomFor({ outcome }: AuditEvent): number {
     const { counts, settings } = this.shared;
     const used = Number(Atomics.load(counts, AUDIT_COUNT.waitingBytes)) + this.#bytes;
@@ -101,7 +101,7 @@ export class AuditLog {
     this.#bytes = 0;
   }
 
-  /** Hands over the last lines. Resolves within `timeoutMs`, and never rejects. */
+  /** Flushes the remaining lines. Resolves within `timeoutMs` and never rejects. */
   async close(timeoutMs: number): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;

@@ -1,45 +1,49 @@
-/** The option `audit` of Engine.open: its types, its checks and its defaults. */
+/** Types, validation and defaults for the `audit` option of Engine.open. */
 import { resolve } from "node:path";
 import { invalidArgument } from "../../errors.ts";
 import { STANDARD_OUTPUT } from "../../host/node-line-output.ts";
 import { checkChoice, checkNumber, checkOptions, describeValue } from "../checks.ts";
 
 /**
- * How a call has ended. "ok" is a change that was made. "denied" is a call without the right for
- * it. "unauthenticated" is a call without a valid user, or a login that has failed. "failed" is a
- * change that was refused for another reason. "unknown" is a change that may have been made.
+ * The outcome of a call:
+ *
+ *   - "ok": the change was applied.
+ *   - "denied": the caller lacked permission.
+ *   - "unauthenticated": the call had no valid user, or authentication failed.
+ *   - "failed": the change was rejected for another reason.
+ *   - "unknown": the change may have been applied.
  */
 export type AuditOutcome = "ok" | "denied" | "unauthenticated" | "failed" | "unknown";
 
-/** Names lines that are left out. A line must match every list that the rule has. */
+/** Selects lines to omit. A line must match every list that the rule specifies. */
 export interface AuditRule {
   readonly users?: readonly string[] | undefined;
-  /** The names of operations as the lines have them, such as "Put" and "LeaseGrant". */
+  /** Operation names as they appear in the log, such as "Put" and "LeaseGrant". */
   readonly operations?: readonly string[] | undefined;
-  /** A line matches if it has keys, and each of its keys and ranges lies within a prefix. */
+  /** Matches a line that has keys, if each of its keys and ranges is within one of the prefixes. */
   readonly prefixes?: readonly string[] | undefined;
   readonly outcomes?: readonly AuditOutcome[] | undefined;
 }
 
-/** The option `audit`. docs/auth.md describes the lines. */
+/** The `audit` option. See docs/auth.md for the line format. */
 export interface AuditOptions {
-  /** The path of a file to which lines are appended, or "stdout". */
+  /** Path of the file to append to, or "stdout". */
   readonly to: string;
-  /** A line is left out if one of these rules matches it. There are at most 100. */
+  /** Lines matching any of these rules are omitted. At most 100 rules. */
   readonly omit?: readonly AuditRule[] | undefined;
   /**
-   * How many bytes of lines may wait to be written. Further lines are dropped and counted. From 64
-   * KiB to 256 MiB. The default is 4 MiB.
+   * Maximum bytes of lines waiting to be written. Excess lines are dropped and counted. From 64 KiB
+   * to 256 MiB; defaults to 4 MiB.
    */
   readonly bufferBytesMax?: number | undefined;
   /**
-   * How many denied and unauthenticated calls get a line in one second, in each thread. Further
-   * ones are only counted, so that a stranger cannot fill the disk quickly. The default is 1,000.
+   * Maximum denied and unauthenticated calls logged per second, per thread. The rest are only
+   * counted, so that an unauthenticated client cannot quickly fill the disk. Defaults to 1,000.
    */
   readonly refusalsPerSecondMax?: number | undefined;
 }
 
-/** The option with its defaults. It is plain data. */
+/** The option with defaults applied, as plain data. */
 export type AuditSettings = { readonly [Name in keyof AuditOptions]-?: NonNullable<AuditOptions[Name]> };
 
 const KNOWN: ReadonlySet<string> = new Set(["to", "omit", "bufferBytesMax", "refusalsPerSecondMax"]);

@@ -1,6 +1,6 @@
 /**
- * Writes the audit lines of all threads, in the thread that has opened the engine. It also tells
- * of lines that were dropped: in the audit log itself, and in the engine's log.
+ * Writes the audit lines of all threads, on the thread that opened the engine. Also reports dropped
+ * lines, both in the audit log itself and in the engine's log.
  */
 // oxlint-disable-next-line no-restricted-imports -- other threads send their lines through ports
 import { MessageChannel, receiveMessageOnPort, type MessagePort } from "node:worker_threads";
@@ -12,19 +12,19 @@ import { lineHeadOf } from "./audit-line.ts";
 import { AUDIT_COUNT, AuditLog, type AuditOutlet, type SharedAudit } from "./audit-log.ts";
 import type { AuditSettings } from "./audit-options.ts";
 
-/** Lines that were dropped within this time are told in one line. */
+/** Lines dropped within this window are reported together. */
 const TELL_MS = 1_000;
 
-/** Another thread reaches the writer through this link. The port must be transferred. */
+/** Connects another thread to the writer. The port must be transferred. */
 export interface AuditLink {
   readonly counts: BigInt64Array;
   readonly port: MessagePort;
 }
 
-/** The settings of a thread. Only those of attached threads have a link. */
+/** Per-thread settings. Only attached threads have a `link`. */
 export type ThreadAuditSettings = AuditSettings & { readonly link?: AuditLink };
 
-/** The engine gives these parts to its audit log. */
+/** Dependencies that the engine provides to its audit log. */
 export interface AuditParts {
   readonly clock: Clock;
   /** The name of this member. */
@@ -34,7 +34,7 @@ export interface AuditParts {
 
 const writers = new WeakMap<AuditLog, AuditWriter>();
 
-/** Returns the audit log of this thread. */
+/** Creates this thread's audit log. */
 export function createAuditLog({ link, ...settings }: ThreadAuditSettings, parts: AuditParts): AuditLog {
   if (link !== undefined) {
     const { counts, port } = link;
@@ -48,7 +48,7 @@ export function createAuditLog({ link, ...settings }: ThreadAuditSettings, parts
   return log;
 }
 
-/** Returns the settings for one more thread. `log` must be that of the thread that writes. */
+/** Returns the settings for an additional thread. `log` must belong to the writer thread. */
 export function linkAuditLog(log: AuditLog): ThreadAuditSettings {
   return { ...log.shared.settings, link: { counts: log.shared.counts, port: writers.get(log)!.openPort() } };
 }
@@ -59,9 +59,9 @@ class AuditWriter implements AuditOutlet {
   readonly #output: LineOutput;
   readonly #ports = new Set<MessagePort>();
   readonly #warnings = new RareLines();
-  /** How many of the dropped lines the audit log has told of. */
+  /** Number of dropped lines already reported in the audit log. */
   #told = 0;
-  /** The last line about dropped lines may still wait. Without this, such lines would pile up. */
+  /** Whether the last dropped-lines report may still be buffered. Keeps such reports from piling up. */
   #isTelling = false;
   #timer: Timer | undefined;
 

@@ -1,6 +1,6 @@
 /**
- * Tells the audit log what calls have done. Every change of data and accounts is a command, whichever
- * way it has come in. So changes are described here, from the bytes of their commands.
+ * Reports call outcomes to the audit log. Every change to data or to the auth store is a command,
+ * whichever API it arrived through, so changes are described here by decoding their commands.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { mapKey } from "../../core/bytes.ts";
@@ -21,15 +21,15 @@ import type { AuditLog } from "../audit/audit-log.ts";
 import type { WriteWaiter } from "../calls/call-sender.ts";
 import { refusalError } from "../calls/refusal-errors.ts";
 
-/** Describes a call before it has ended. */
+/** Description of a call, captured before it completes. */
 interface Described extends Pick<AuditEvent, "operation" | "keys" | "about"> {
-  /** The keys that are written if the comparisons hold, and if they do not. No keys mean no change. */
+  /** Keys written if the comparisons succeed or fail. An empty list means no change. */
   readonly written?: { readonly success: readonly AuditKey[]; readonly failure: readonly AuditKey[] };
-  /** The call changes no key and no account. It gets a line only if it is denied. */
+  /** The call changes neither keys nor the auth store, and is logged only if denied. */
   readonly isRoutine?: boolean;
 }
 
-/** Operations have the names of etcd's methods, where etcd has one. */
+/** Operations use etcd's method names where one exists. */
 const COMMAND_NAMES: Readonly<Record<number, string>> = {
   [command.OP_PUT]: "Put",
   [command.OP_DELETE_KEY]: "DeleteRange",
@@ -84,7 +84,7 @@ const QUESTION_NAMES: Readonly<Partial<Record<ToNode["kind"], string>>> = {
   authors: "History",
 };
 
-/** Notes an error if it denies the call. Others are left out, because the call has changed nothing. */
+/** Records the error if it is a denial. Other errors are skipped because the call changed nothing. */
 export function auditDenial(
   audit: AuditLog | undefined,
   call: { readonly caller: Caller; readonly operation: string; readonly needs: readonly Need[] },
@@ -95,8 +95,8 @@ export function auditDenial(
 }
 
 /**
- * Returns a waiter that also notes the result of the last command of a batch. Of the application's
- * commands, only changes of accounts are noted.
+ * Wraps a waiter to also record the result of the batch's last command. For the application's own
+ * commands, only auth changes are recorded.
  */
 export function auditedWaiter(audit: AuditLog, batch: command.CommandBatch, waiter: WriteWaiter, caller?: Caller): WriteWaiter {
   if (caller === undefined && batch.lastOp !== command.OP_ACCOUNTS) return waiter;
@@ -110,20 +110,20 @@ export function auditedWaiter(audit: AuditLog, batch: command.CommandBatch, wait
       waiter.take(reader);
     },
     reject: (error) => {
-      // A waiter whose take() has thrown is rejected, although its command was applied.
+      // reject() is also called when take() throws, even though the command was applied.
       if (!isNoted) noteError(audit, caller, described!, error);
       waiter.reject(error);
     },
   };
 }
 
-/** A call that is sent as a message of its own. One of its methods must be called, once. */
+/** An audited call that is sent as its own message. Exactly one of its methods must be called, once. */
 export class AuditedCall {
   readonly #audit: AuditLog;
   readonly #caller: Caller;
   readonly #parts: readonly Described[];
 
-  /** It must be made before the message is sent, because the bytes then move to the node. */
+  /** Must be constructed before the message is sent, which transfers its bytes to the node. */
   constructor(audit: AuditLog, caller: Caller, message: ToNode, needs: readonly Need[]) {
     this.#audit = audit;
     this.#caller = caller;
@@ -139,7 +139,7 @@ export class AuditedCall {
     for (const part of this.#parts) noteError(this.#audit, this.#caller, part, error);
   }
 
-  /** The caller does not wait for the answer. That must not hide a change. */
+  /** The caller stopped waiting, which must not hide a change from the audit log. */
   onCancel(): void {
     this.onError(new EngineError("ABORTED", "the call was given up", { reason: undefined }, { mayHaveApplied: true }));
   }
@@ -177,10 +177,10 @@ function describeCall(message: ToNode, needs: readonly Need[]): readonly Describ
   return [{ operation: CLUSTER_NAMES[change.what], about }];
 }
 
-/** This object is used again for each batch. It keeps only the last one in memory. */
+/** Reused across batches; retains only the most recent one. */
 const commandReader = new command.CommandReader();
 
-/** The commands were checked when they were packed or received. */
+/** The commands were already validated when packed or received. */
 function describeCommands(commands: Uint8Array): readonly Described[] {
   const described: Described[] = [];
   commandReader.open(commands, FEATURE_LEVEL);
@@ -209,7 +209,7 @@ function describeCommand(reader: command.CommandReader): Described {
   return { operation, keys, about };
 }
 
-/** Picks fields one by one, so that a hash or a digest cannot get through. */
+/** Copies fields explicitly so that no hash or digest can leak. */
 function describeChange(change: AccountChange): Described {
   if (change.kind === "setLimits") {
     const { of } = change;
@@ -229,19 +229,19 @@ function describeChange(change: AccountChange): Described {
     operation: ACCOUNT_NAMES[change.kind],
     keys: bounds.map(([key, end]) => ({ key, end: end === "" ? undefined : end })),
     about: Object.keys(about).length === 0 ? undefined : about,
-    // The login itself is noted by the service that has checked the password.
+    // The authentication itself is recorded by the service that verified the password.
     isRoutine: change.kind === "logIn",
   };
 }
 
 const NO_END = Uint8Array.of(0);
 
-/** Returns copies of the keys, because the needs have views of bytes that move to the node. */
+/** Copies the keys, because the required permissions hold views of bytes that are transferred to the node. */
 function keysOf(needs: readonly Need[]): readonly AuditKey[] {
   const keys: AuditKey[] = [];
   let last: unknown;
   for (const need of needs) {
-    // A write that also reads has two needs of the same key.
+    // A write that also reads requires two permissions on the same key.
     if (!("where" in need) || need.where === last) continue;
     const { where } = need;
     last = where;
@@ -250,7 +250,7 @@ function keysOf(needs: readonly Need[]): readonly AuditKey[] {
   return keys;
 }
 
-/** One byte more than a line shows tells that the key was cut. */
+/** Keeps one byte more than a line shows, so that truncation is detectable. */
 function copyOf(key: Uint8Array): string {
   return mapKey(key.length > AUDIT_KEY_BYTES_MAX ? key.subarray(0, AUDIT_KEY_BYTES_MAX + 1) : key);
 }

@@ -9,7 +9,7 @@ async function open(t: TestContext): Promise<Engine> {
   return engine;
 }
 
-test("users and roles are listed as they were added, sorted by name", async (t) => {
+test("users and roles are listed as added, sorted by name", async (t) => {
   const { auth } = await open(t);
   const permissions: readonly Permission[] = [
     { access: "read", target: { all: true } },
@@ -35,7 +35,7 @@ test("users and roles are listed as they were added, sorted by name", async (t) 
   assert.deepEqual(await auth.status(), { enabled: false, revision: 6 });
 });
 
-test("a permission for the same keys replaces the earlier one, and only a whole one can be revoked", async (t) => {
+test("a permission on the same keys replaces the earlier one, and can be revoked only as a whole", async (t) => {
   const { auth } = await open(t);
   await auth.addRole({ name: "r", permissions: [{ access: "read", target: { prefix: "a" } }] });
   await auth.grantPermission("r", { access: "write", target: { start: "a", end: "b" } });
@@ -45,7 +45,7 @@ test("a permission for the same keys replaces the earlier one, and only a whole 
   assert.deepEqual((await auth.roles())[0]!.permissions, []);
 });
 
-test("a change that is refused names the user or the role, and changes nothing", async (t) => {
+test("a rejected change names the user or role and has no effect", async (t) => {
   const { auth } = await open(t);
   await auth.addUser({ name: "u" });
   await assert.rejects(auth.addUser({ name: "u" }), { code: "ALREADY_EXISTS", details: { what: "user", id: "u" } });
@@ -55,7 +55,7 @@ test("a change that is refused names the user or the role, and changes nothing",
   assert.equal((await auth.status()).revision, 2);
 });
 
-test("arguments that make no sense are refused, and no error shows a password", async (t) => {
+test("invalid arguments are rejected, and no error reveals a password", async (t) => {
   const { auth } = await open(t);
   await auth.addRole({ name: "r" });
   const password = "hunter2".repeat(11);
@@ -76,7 +76,7 @@ test("arguments that make no sense are refused, and no error shows a password", 
     await call;
 });
 
-test("auth needs a root to be enabled, and keeps it while it is on", async (t) => {
+test("enabling auth requires a root user, who must remain while it is enabled", async (t) => {
   const { auth } = await open(t);
   await assert.rejects(auth.enable(), { code: "REFUSED", message: /no user "root"/ });
   await auth.addUser({ name: "root" });

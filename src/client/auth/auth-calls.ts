@@ -1,4 +1,4 @@
-/** The calls on users and roles. Each change becomes one command. */
+/** Implements the user and role management calls. Each change becomes one command. */
 import { bytesOfMapKey, equalBytes, mapKey, prefixEnd } from "../../core/bytes.ts";
 import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
 import { isAccountName } from "../../core/kv/accounts/caller.ts";
@@ -30,7 +30,7 @@ const KNOWN_PERMISSION: ReadonlySet<string> = new Set(["access", "target"]);
 const KNOWN_SUBJECT: ReadonlySet<string> = new Set(["user", "prefix"]);
 const KNOWN_LIMITS: ReadonlySet<string> = new Set(LIMIT_NAMES);
 
-/** Sends one change. Rejects with UNSUPPORTED while the cluster has an earlier feature level. */
+/** Sends one change. Rejects with UNSUPPORTED if the cluster's feature level is too low. */
 export function changeAccounts(context: SenderContext, change: AccountChange, call: CommandCall): Promise<void> {
   const send = (timeoutMs: number): Promise<void> =>
     context.command({ ...call, timeoutMs, isOfAccounts: true, explain: (error) => namingAccount(error, change) }, (batch) =>
@@ -44,13 +44,13 @@ export function enablingChange(random: Random): AccountChange {
   return { kind: "enable", secret: randomId(random) + randomId(random) };
 }
 
-/** The interface Auth describes the methods. */
+/** See the Auth interface for method documentation. */
 export class AuthCalls implements Auth {
   readonly #context: SenderContext;
   readonly #random: Random;
   readonly #hash: (password: string) => Promise<string>;
 
-  /** `hash` returns what a change carries for a password. */
+  /** `hash` converts a password to the form carried in a change. */
   constructor(context: SenderContext, random: Random, hash: (password: string) => Promise<string> = hashPassword) {
     this.#context = context;
     this.#random = random;
@@ -148,19 +148,19 @@ export class AuthCalls implements Auth {
   }
 
   async limits(options?: CallOptions): Promise<readonly LimitStatus[]> {
-    // This read is linearizable, so the member then knows all limits that were set before.
+    // After this linearizable read, the member knows all previously set limits.
     await this.#list("none", options);
     const { signal, timeoutMs } = this.#call(options);
     const { call, reply } = this.#context.calls.inspect(timeoutMs, "all");
     return limitStatusesOf((await this.#context.cancellable(signal, call, reply)).inspection.limits);
   }
 
-  /** `make` checks the arguments. Changes that need no hash leave in the order of their calls. */
+  /** `make` validates the arguments. Changes that need no hashing are sent in call order. */
   async #change(options: CallOptions | undefined, make: () => AccountChange | Promise<AccountChange>): Promise<void> {
     const call = this.#call(options);
     const made = make();
     const change = made instanceof Promise ? await made : made;
-    // The signal may have aborted while the password was hashed.
+    // The signal may have aborted during hashing.
     this.#context.timeout(call.timeoutMs, call.signal);
     await changeAccounts(this.#context, change, call);
   }
@@ -183,7 +183,7 @@ export function checkAccountName(name: unknown, argument: string): string {
   throw invalidArgument(argument, `a name is a text of 1 to ${NAME_LENGTH_MAX} characters, not ${describeValue(name)}`);
 }
 
-/** Returns the change that sets limits, or throws INVALID_ARGUMENT. */
+/** Builds the change that sets limits. Throws INVALID_ARGUMENT. */
 export function limitsChange(of: LimitsOf, limits: UsageLimits): AccountChange {
   checkOptions(of ?? null, KNOWN_SUBJECT, "of");
   checkOptions(limits ?? null, KNOWN_LIMITS, "limits");
@@ -204,7 +204,7 @@ function userAndRole(user: string, role: string): { readonly user: string; reado
 }
 
 function checkedPassword(password: unknown): string {
-  // The error must not show the password.
+  // The error must not reveal the password.
   if (typeof password !== "string" || password === "") throw invalidArgument("password", "it must be a text that is not empty");
   return password;
 }
@@ -226,7 +226,7 @@ function grantOf(permission: Permission): Grant {
   if (isKey(target)) return [access, mapKey(toKey(target)), ""];
   const { start, end } = toInterval(target);
   const grant = [access, mapKey(start) || "\0", end === undefined ? "\0" : mapKey(end)];
-  // In a grant, the ends "" and "\0" have other meanings.
+  // In a grant, the range ends "" and "\0" have special meanings.
   if (isGrant(grant) && (end === undefined || grant[1] < grant[2])) return grant;
   throw invalidArgument("target", `a range must end behind its start, and its bounds have at most ${KEY_BYTES_MAX} bytes`);
 }

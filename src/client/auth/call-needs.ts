@@ -1,6 +1,6 @@
 /**
- * Says what each call to the node needs of its caller. engine.as() and the protocol of connect() both
- * speak in these calls. A new kind of call does not compile without a line here.
+ * Maps each kind of node call to the permissions it requires. Both engine.as() and the connect()
+ * protocol are expressed in these calls. A new kind of call does not compile without an entry here.
  */
 import { NEEDS_ADMIN, NEEDS_USER, type Need } from "../../core/kv/accounts/judge.ts";
 import { needsOfTxn } from "../../core/kv/commands/command-needs.ts";
@@ -14,9 +14,10 @@ const user = (): readonly Need[] => NEEDS_USER;
 const admin = (): readonly Need[] => NEEDS_ADMIN;
 
 const NEEDS: { readonly [K in CallKind]: (call: Call<K>) => readonly Need[] } = {
-  // Each command is judged where it is applied, so that a denied one does not fail its batch.
+  // Each command is authorized at apply time, so that a denied one does not fail its batch.
   write: user,
-  // The bytes are copied, because they move to the node's thread before the answer is judged.
+  // Copy the bytes, since they are transferred to the node's thread before the response is
+  // authorized.
   read: ({ reads }) => needsOfKeys(new Uint8Array(reads)),
   readTxn: ({ txn }) => {
     const read = readTxn(txn);
@@ -34,7 +35,7 @@ const NEEDS: { readonly [K in CallKind]: (call: Call<K>) => readonly Need[] } = 
   authors: admin,
   moveLeader: admin,
   changeMember: admin,
-  // No user's client sends the following calls.
+  // A user's client never sends the following calls.
   query: admin,
   keep: admin,
   followAccounts: admin,
@@ -53,16 +54,16 @@ export function needsOfCall(call: ToNode): readonly Need[] {
   return (NEEDS[call.kind] as (call: ToNode) => readonly Need[])(call);
 }
 
-/** Returns what is needed to see an answer, beyond the needs of its call. */
+/** Returns the permissions required to see a response, beyond those of its call. */
 export function needsOfAnswer(answer: FromNode): readonly Need[] {
   if (answer.kind !== "lease" || answer.found === undefined) return [];
   return unpackLeaseKeys(answer.found.keys, answer.found.count).map((where) => ({ kind: "read", where }));
 }
 
 /**
- * Tells whether a call must be judged by the leader's accounts before it is sent. Such calls change the
- * cluster, and no member judges them again. A member that has moved or has wrong data reaches no leader
- * until its own call is done, so these two are left out.
+ * Returns whether a call must be authorized against the leader's auth store before it is sent. Such
+ * calls change the cluster, and no member authorizes them again. Update and repair are exempt,
+ * because a member that has moved or diverged cannot reach a leader until that call completes.
  */
 export function mustCatchUpFor(call: ToNode): boolean {
   if (call.kind === "changeMember") return call.change.what !== "repair" && call.change.what !== "update";

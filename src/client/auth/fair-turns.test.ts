@@ -3,7 +3,7 @@ import { test } from "node:test";
 import type { EngineError } from "../../errors.ts";
 import { FairTurns } from "./fair-turns.ts";
 
-/** Asks for one piece for each name. Its first letter is its source. */
+/** Submits one task per name. The first letter of the name is its source. */
 async function outcomes(names: readonly string[], waitingMax: number, abandoned?: string): Promise<readonly string[]> {
   const turns = new FairTurns({ limit: "pieces", runningMax: 1, waitingMax });
   const controller = new AbortController();
@@ -18,14 +18,14 @@ async function outcomes(names: readonly string[], waitingMax: number, abandoned?
   return [...seen, ...refused];
 }
 
-test("sources take turns, however much one of them has asked for", async () => {
+test("sources are served round-robin, however much one has queued", async () => {
   assert.deepEqual(await outcomes(["a1", "a2", "a3", "a4", "b1", "c1", "b2"], 9), ["a1", "a2", "b1", "c1", "a3", "b2", "a4"]);
 });
 
-test("if too much waits, the source with the longest queue is refused, and not the one that came last", async () => {
+test("on overflow, the source with the longest queue is rejected rather than the latest arrival", async () => {
   assert.deepEqual(await outcomes(["a1", "a2", "a3", "a4", "b1"], 3), ["a1", "a2", "b1", "a3", "OVERLOADED a4"]);
 });
 
-test("abandoned work leaves its queue, and is never done", async () => {
+test("aborted work is dequeued and never runs", async () => {
   assert.deepEqual(await outcomes(["a1", "b1", "c1"], 9, "b1"), ["a1", "c1", "ABORTED b1"]);
 });

@@ -1,22 +1,22 @@
 /**
- * Runs costly work for strangers, a few pieces at a time. Each source, such as the address of a
- * client, has a queue of its own, and the queues take turns. So a source that sends thousands of
- * pieces delays each other source by one piece.
+ * A fair queue that limits concurrent expensive work for unauthenticated clients. Each source, such
+ * as a client address, has its own queue, and the queues are served round-robin, so a source that
+ * submits thousands of jobs delays any other source by only one job.
  */
 import { EngineError } from "../../errors.ts";
 
-/** An asker is somebody who waits for a piece of work. */
+/** The requester of a job. */
 export interface Asker {
   readonly source: string;
-  /** Takes the work out of its queue. Work that has begun goes on. */
+  /** Removes the job from its queue. A job that has started runs to completion. */
   readonly signal?: AbortSignal | undefined;
 }
 
 export interface FairTurnsOptions {
-  /** The name of the bound in the error OVERLOADED. */
+  /** Name of the limit reported in OVERLOADED errors. */
   readonly limit: string;
   readonly runningMax: number;
-  /** The pieces that wait, of all sources together. */
+  /** Maximum queued jobs across all sources. */
   readonly waitingMax: number;
 }
 
@@ -29,7 +29,7 @@ const RETRY_AFTER_MS = 1_000;
 
 export class FairTurns {
   readonly #options: FairTurnsOptions;
-  /** No queue is empty. The source whose turn is next comes first. */
+  /** Non-empty queues in round-robin order, next source first. */
   readonly #queues = new Map<string, Waiter[]>();
   #running = 0;
   #waiting = 0;
@@ -39,8 +39,8 @@ export class FairTurns {
   }
 
   /**
-   * Runs `work` in its turn. Rejects with ABORTED if the signal comes first. If too many pieces
-   * wait, the newest piece of the longest queue is rejected with OVERLOADED.
+   * Runs `work` once it is scheduled. Rejects with ABORTED if the signal aborts first. On overflow,
+   * the newest job in the longest queue is rejected with OVERLOADED.
    */
   async run<T>(asker: Asker, work: () => Promise<T>): Promise<T> {
     if (asker.signal?.aborted === true) throw abandoned(asker.signal);
@@ -99,7 +99,7 @@ export class FairTurns {
   }
 }
 
-/** Makes the error of work that is refused because of the bound with this name. */
+/** Creates the error for work rejected by the named limit. */
 export function tooMany(limit: string, max: number): EngineError<"OVERLOADED"> {
   return new EngineError("OVERLOADED", `the limit ${limit} of ${max} is reached`, { limit, max, retryAfterMs: RETRY_AFTER_MS });
 }

@@ -1,14 +1,14 @@
 /**
- * Judges the calls of one thread. It has a copy of the accounts, which the node keeps up to date in
- * order with its answers and events (node/data/account-followers.ts).
+ * The auth cache, which authorizes one thread's calls. It holds a copy of the auth store that the
+ * node updates in order with its responses and events (node/data/account-followers.ts).
  *
- * The copy may be behind the leader's. That could go wrong in two ways:
+ * The copy may lag behind the leader's, which matters in two cases:
  *
- *   1. A right was just granted through another member. So a call is never denied at once. The gate
- *      first catches up with the leader, and judges again.
- *   2. A right was just revoked. Writes are judged again where they are applied, and reads when their
- *      answer is there. Streams are judged at each change. A member that hears from no majority
- *      hears of no change, so it refuses all users after STALE_MS_MAX.
+ *   1. A permission was just granted through another member. A call is therefore never denied
+ *      immediately: the cache first catches up with the leader and checks again.
+ *   2. A permission was just revoked. Writes are reauthorized at apply time, reads when their
+ *      response arrives, and streams on every change. A member cut off from the quorum sees no
+ *      changes, so it rejects all users after STALE_MS_MAX.
  */
 import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
 import { Accounts } from "../../core/kv/accounts/accounts.ts";
@@ -24,43 +24,44 @@ import { RESERVE } from "../calls/reserves.ts";
 import type { LimitMeters } from "./limit-meters.ts";
 import { Throttle } from "./throttle.ts";
 
-/** No member serves a right that was revoked longer ago than this. */
+/** Maximum time for which a member may honor a revoked permission. */
 export const STALE_MS_MAX = 10_000;
-/** While users are judged, the gate catches up this often. */
+/** Catch-up interval while authorization is in effect. */
 const REFRESH_MS = 1_000;
-/** A call waits this long for the leader. It is the same as for any call of a server. */
+/** How long a call waits for the leader; the same as for any server call. */
 const CATCH_UP_MS = 7_000;
 /**
- * So many calls may wait for the leader before they are judged. Every denied call waits once. Each
- * kind has a bound of its own, so that strangers and users keep out no login and no administrator.
+ * Maximum number of calls that wait for the auth cache to catch up. Every denied call waits once.
+ * Each class has its own limit, so that unauthenticated clients and regular users cannot starve
+ * authentication or administrators.
  */
 const WAITING_MAX = { strangers: 4_096, users: 16_384, admins: 16_384, logins: 16_384 } as const;
-/** These changes take no right away. */
+/** Changes that never revoke a permission. */
 const HARMLESS: ReadonlySet<string> = new Set(["addUser", "addRole", "grantRole", "logIn"]);
 
-/** A stream, or a call that waits for long. */
+/** A stream or long-running call. */
 interface Hold {
   readonly caller: Caller;
   readonly needs: readonly Need[];
   end(error: EngineError): void;
 }
 
-/** Hears of a simple token that was announced on any member `ageMs` ago. */
+/** Notified of a simple token announced on any member `ageMs` ago. */
 export type LoginListener = (caller: Caller, digest: string, ageMs: number) => void;
 
-/** Each engine has one. It costs nothing until it is used. */
+/** The auth cache. One per engine, and free until first used. */
 export class Gate {
-  /** The copy. Only the gate may change it. A snapshot replaces the object. */
+  /** The cached auth store. Only this class may modify it. A snapshot replaces the object. */
   accounts: Accounts = new Accounts();
   readonly throttle: Throttle;
   readonly #context: EngineContext;
   readonly #holds = new Set<Hold>();
   readonly #loginListeners = new Set<LoginListener>();
   #following: { readonly call: CallId; readonly opened: Promise<void> } | undefined;
-  /** It is undefined until the copy is there. */
+  /** Undefined until the copy has arrived. */
   #doubt: AccountsDoubt | undefined;
   #hasChanged = false;
-  /** The copy has all changes that were committed before these readings of the two clocks. */
+  /** The copy includes all changes committed before these monotonic and wall clock readings. */
   #freshAt = Number.NEGATIVE_INFINITY;
   #freshWallAt = Number.NEGATIVE_INFINITY;
   #next: Promise<void> | undefined;
@@ -68,13 +69,13 @@ export class Gate {
   #isRefreshing = false;
   #hasAlwaysJudged = false;
 
-  /** `meters` are those of the thread that has opened the node, if this is another one. */
+  /** On an attached thread, `meters` are those of the thread that opened the node. */
   constructor(context: EngineContext, meters?: LimitMeters) {
     this.throttle = new Throttle(this, context.clock, meters);
     this.#context = context;
   }
 
-  /** Resolves when the copy is there. Rejects if the node has ended. */
+  /** Resolves once the copy has arrived. Rejects if the node has stopped. */
   open(): Promise<void> {
     if (this.#following !== undefined) return this.#following.opened;
     const { calls } = this.#context;
@@ -93,30 +94,30 @@ export class Gate {
     return opened;
   }
 
-  /** Tells whether the caller may do everything, because auth is off. Then no needs must be worked out. */
+  /**
+   * Returns whether the caller is unrestricted because auth is disabled, in which case required
+   * permissions need not be computed.
+   */
   isOpenTo(caller: Caller): boolean {
     return this.#doubt === "none" && !isJudged(this.accounts, caller);
   }
 
-  /**
-   * Tells whether a node that has just been opened does not know yet if auth is on
-   * (AccountsDoubt).
-   */
+  /** Whether a newly opened node does not yet know if auth is enabled (AccountsDoubt). */
   get isInDoubt(): boolean {
     return this.#doubt !== "none";
   }
 
-  /** Tells whether the caller may do everything, as far as the copy knows. */
+  /** Returns whether the caller has full access according to the cached copy. */
   isAdmin(caller: Caller): boolean {
     return judge(this.accounts, caller, NEEDS_ADMIN) === undefined;
   }
 
-  /** Fetches the copy without waiting for it. Writes need no copy to be judged, but their limits are in it. */
+  /** Fetches the copy in the background. Writes are authorized without it, but it holds their limits. */
   openSoon(): void {
-    if (this.#following === undefined) this.open().catch(() => {}); // The write tells the same error.
+    if (this.#following === undefined) this.open().catch(() => {}); // The write reports the same error.
   }
 
-  /** Tells whether a call may go on at once. If not, admit() has the last word. */
+  /** Returns whether a call may proceed immediately. If not, admit() decides. */
   allows(caller: Caller, needs: readonly Need[]): boolean {
     const doubt = this.#doubt;
     if (doubt !== "none" && (doubt !== "data" || needs.some(({ kind }) => kind === "read" || kind === "admin"))) return false;
@@ -125,8 +126,8 @@ export class Gate {
   }
 
   /**
-   * Resolves if the call may go on. With `mustCatchUp`, the caller is judged by the leader's accounts
-   * in any case. Rejects with UNAUTHENTICATED or PERMISSION_DENIED, or as catchUp() does.
+   * Resolves if the call may proceed. `mustCatchUp` forces a check against the leader's auth store.
+   * Rejects with UNAUTHENTICATED or PERMISSION_DENIED, or like catchUp().
    */
   async admit(caller: Caller, needs: readonly Need[], mustCatchUp = false): Promise<void> {
     if (this.#doubt === undefined) await this.#counted(caller, () => this.open());
@@ -137,35 +138,39 @@ export class Gate {
     if (refusal !== undefined) throw refusal;
   }
 
-  /** Judges by the copy as it is. Use it when a read has its answer, for a call that was admitted. */
+  /**
+   * Authorizes against the current copy without catching up. Used to recheck an admitted read when
+   * its response arrives.
+   */
   refusal(caller: Caller, needs: readonly Need[]): EngineError | undefined {
     const denial = judge(this.accounts, caller, needs);
     return denial && denialError(denial);
   }
 
   /**
-   * Judges an admitted call again at each change, and calls `end` once if it is denied. That happens
-   * before any later event is passed on. Returns a function that must be called when the call is over.
+   * Reauthorizes an admitted call on every change. If it is denied, calls `end` once, before any
+   * later event is delivered. Returns a function that must be called when the call finishes.
    */
   hold(caller: Caller, needs: readonly Need[], end: (error: EngineError) => void): () => void {
     const hold = { caller, needs, end };
     this.#holds.add(hold);
-    // A call that allows() has let pass was never seen by admit().
+    // A call that passed allows() never went through admit().
     if (caller.isAlwaysJudged === true) this.#hasAlwaysJudged = true;
     this.#refresh();
-    // The accounts may have changed since the call was admitted.
+    // Users and roles may have changed since the call was admitted.
     if (judge(this.accounts, caller, needs) !== undefined) this.#noteChange();
     return () => void this.#holds.delete(hold);
   }
 
   /**
-   * Resolves when the copy has every change that was committed before this call. Rejects with
-   * UNAVAILABLE or TIMEOUT without a majority, and with OVERLOADED if too many calls wait. A login
-   * has no `caller` yet.
+   * Resolves once the copy includes every change committed before this call. Rejects with
+   * UNAVAILABLE or TIMEOUT without a quorum, and with OVERLOADED if too many calls are waiting.
+   * `caller` is omitted during authentication.
    */
   catchUp(caller?: Caller): Promise<void> {
     return this.#counted(caller, () => {
-      // All calls of a tick share one question, which leaves after the last of them has arrived.
+      // All calls in one event-loop tick share a request, which is sent after the last of them
+      // arrives.
       this.#next ??= new Promise((resolve) =>
         this.#context.clock.defer(() => {
           this.#next = undefined;
@@ -208,13 +213,13 @@ export class Gate {
     this.#freshWallAt = wallAt;
   }
 
-  /** The wall clock counts too, because the other one stands still while the machine is suspended. */
+  /** Also consult the wall clock, because the monotonic clock stops while the machine is suspended. */
   #ageMs(): number {
     const { clock } = this.#context;
     return Math.max(clock.now() - this.#freshAt, clock.wallNow() - this.#freshWallAt);
   }
 
-  /** Keeps the copy fresh for as long as anybody is judged. */
+  /** Keeps the copy fresh while any caller is subject to authorization. */
   #refresh(): void {
     if (this.#isRefreshing || !this.#judgesAnybody) return;
     this.#isRefreshing = true;
@@ -222,7 +227,7 @@ export class Gate {
     const begunAt = clock.now();
     const leftMs = (): number => STALE_MS_MAX - Math.min(this.#ageMs(), clock.now() - begunAt);
     const ask = async (): Promise<void> => {
-      // Streams end only after a question has failed. A thread that was blocked first tries again.
+      // Streams are closed only after a failed request, so a thread that was blocked retries first.
       await this.#askLeader(Math.ceil(Math.max(REFRESH_MS, leftMs()))).catch(() => {
         if (leftMs() <= 0) this.#endHolds(({ caller }) => (isJudged(this.accounts, caller) ? staleError() : undefined));
       });
@@ -236,7 +241,7 @@ export class Gate {
     return (this.accounts.isEnabled || this.#hasAlwaysJudged) && !this.#context.ended;
   }
 
-  /** Tells all threads of all members of a simple token. Resolves with the index of the entry. */
+  /** Announces a simple token to all threads of all members. Resolves with the entry's index. */
   announce(caller: Caller, digest: string): Promise<number> {
     return this.#change(caller, { kind: "logIn", digest });
   }
@@ -288,8 +293,8 @@ export class Gate {
   }
 
   /**
-   * Judges all holds if the accounts have changed. It must be called before any other message of the
-   * node is passed on. So a thousand changes in a row cost one pass.
+   * Reauthorizes all holds if the auth store changed. Must be called before any other message from
+   * the node is delivered. Deferring the check lets a thousand consecutive changes share one pass.
    */
   settle(): void {
     if (!this.#hasChanged) return;

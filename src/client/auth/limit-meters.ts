@@ -1,39 +1,39 @@
 /**
- * Counts watches and operations in memory that all threads of a member share. So a limit holds for the
- * member as a whole, however its connections are spread over the front ends.
+ * Counts watches and operations in memory shared by all threads of a member, so that a limit
+ * applies to the whole member however its connections are spread across server threads.
  *
- * The rate of a limit is one number: the time at which all operations so far are paid for. Each
- * operation moves it on by its share of a second. An operation is refused while that time lies more
- * than a second ahead. This is the generic cell rate algorithm (ITU-T I.371).
+ * Rate limiting uses the generic cell rate algorithm (ITU-T I.371). Its state is a single
+ * timestamp: the time by which all operations so far are paid for. Each operation advances it by
+ * its share of a second, and operations are rejected while it is more than a second in the future.
  *
- * Each thread counts its watches in a row of its own. A thread that takes the place of a dead one
- * clears the row, so the watches of the dead thread do not count for ever.
+ * Each thread counts its watches in its own row. A thread that replaces a dead one clears the row,
+ * so the dead thread's watches do not count forever.
  */
 import type { AccountLimit } from "../../core/kv/accounts/account-limits.ts";
 import { LIMITED_MAX } from "../../core/kv/limits.ts";
 import type { LimitUse } from "../../node/context/boundary.ts";
 import { ATTACHMENTS_MAX } from "../../node/context/call-ids.ts";
 
-/** The words of each slot. SINCE tells to which limit the others belong. */
+/** Word offsets within a slot. SINCE identifies the limit that the other words belong to. */
 const [SINCE, PAID_AT_NS, OPERATIONS, REFUSED, WORDS] = [0, 1, 2, 3, 4];
 const ROWS = ATTACHMENTS_MAX + 1;
 const WORDS_BYTES = 8 * WORDS * LIMITED_MAX;
-/** So long after the last operation, those of a whole second may come at once. */
+/** Burst window: after this much idle time, a full second's worth of operations may arrive together. */
 const BURST_MS = 1_000;
 
-/** Makes the memory of one member. It has 292 KiB. */
+/** Allocates one member's meter memory (292 KiB). */
 export function createMeterMemory(): SharedArrayBuffer {
   return new SharedArrayBuffer(WORDS_BYTES + 4 * ROWS * LIMITED_MAX);
 }
 
-/** Each thread has one. All times are readings of the monotonic clock, which threads have in common. */
+/** One per thread. All times come from the monotonic clock, which threads share. */
 export class LimitMeters {
   readonly memory: SharedArrayBuffer;
   readonly #words: BigInt64Array;
   readonly #watches: Int32Array;
   readonly #rowAt: number;
 
-  /** `thread` is 0 for the thread that has opened the node, and else the number of the attachment. */
+  /** `thread` is 0 for the thread that opened the node, and otherwise the attachment number. */
   constructor(memory: SharedArrayBuffer, thread: number) {
     this.memory = memory;
     this.#words = new BigInt64Array(memory, 0, WORDS * LIMITED_MAX);
@@ -42,16 +42,16 @@ export class LimitMeters {
     this.setWatches(new Int32Array(LIMITED_MAX));
   }
 
-  /** Returns in how many milliseconds the limit allows one more operation. 0 means at once. */
+  /** Returns the milliseconds until the limit allows another operation, or 0 if it does now. */
   waitMs(limit: AccountLimit, nowMs: number): number {
     const rate = limit.values.operationsPerSecondMax;
     if (rate === undefined) return 0;
     const aheadMs = Number(Atomics.load(this.#words, this.#claim(limit) + PAID_AT_NS)) / 1e6 - nowMs;
-    // A microsecond is taken off, so that rounding never refuses the last operation of a burst.
+    // Subtract a microsecond so that rounding never rejects the last operation of a burst.
     return Math.max(0, Math.ceil(aheadMs + 1_000 / rate - BURST_MS - 0.001));
   }
 
-  /** Counts operations that are done. If they are more than were left, later ones wait for longer. */
+  /** Charges for completed operations. Any overdraft delays later ones. */
   charge(limit: AccountLimit, operations: number, nowMs: number): void {
     const words = this.#words;
     const at = this.#claim(limit);
@@ -60,7 +60,7 @@ export class LimitMeters {
     if (rate === undefined) return;
     const nowNs = BigInt(Math.floor(nowMs * 1e6));
     const paidAtNs = Atomics.load(words, at + PAID_AT_NS);
-    // If another thread comes in between, it has moved the time to the present itself.
+    // If another thread wins the race, it has already advanced the time to now.
     if (paidAtNs < nowNs) Atomics.compareExchange(words, at + PAID_AT_NS, paidAtNs, nowNs);
     Atomics.add(words, at + PAID_AT_NS, BigInt(Math.floor((operations * 1e9) / rate)));
   }
@@ -69,7 +69,7 @@ export class LimitMeters {
     Atomics.add(this.#words, this.#claim(limit) + REFUSED, BigInt(operations));
   }
 
-  /** Returns where the words of the limit begin. The first thread that meets a new limit clears them. */
+  /** Returns the offset of the limit's words. The first thread to see a new limit clears them. */
   #claim({ slot, since }: Pick<AccountLimit, "slot" | "since">): number {
     const words = this.#words;
     const at = slot * WORDS;
@@ -83,12 +83,12 @@ export class LimitMeters {
     Atomics.add(this.#watches, this.#rowAt + slot, change);
   }
 
-  /** Replaces the counts of this thread. They are given by slot. */
+  /** Replaces this thread's counts, indexed by slot. */
   setWatches(counts: Int32Array): void {
     counts.forEach((count, slot) => Atomics.store(this.#watches, this.#rowAt + slot, count));
   }
 
-  /** Returns the watches of all threads. */
+  /** Returns the watch count across all threads. */
   watches({ slot }: Pick<AccountLimit, "slot">): number {
     let sum = 0;
     for (let at = slot; at < this.#watches.length; at += LIMITED_MAX) sum += Atomics.load(this.#watches, at);

@@ -1,4 +1,4 @@
-/** The program of a thread that hashes passwords (passwords.ts). It answers each order once. */
+/** Entry point of a password hashing worker (passwords.ts). It responds exactly once to each request. */
 import { randomBytes } from "node:crypto";
 import { getPriority, setPriority } from "node:os";
 import { parentPort, workerData } from "node:worker_threads";
@@ -14,8 +14,8 @@ export type PasswordAnswer = { readonly result: string | boolean } | { readonly 
 
 const SALT_BYTES = 16;
 /**
- * The thread is this much nicer than the process. On a core that another thread wants all the
- * time, it then gets a tenth. So writes go first, and logins still end on a busy machine.
+ * Niceness relative to the process. On a contended core the thread gets about a tenth of the CPU
+ * time, so writes take priority but authentication still completes on a busy machine.
  */
 const NICER_BY = 10;
 const NICEST = 19;
@@ -39,14 +39,12 @@ async function perform(order: PasswordOrder): Promise<string | boolean> {
   return bcrypt({ password, salt: randomBytes(SALT_BYTES), costFactor: order.cost, outputType: "encoded" });
 }
 
-/**
- * Only on Linux has each thread its own priority. Elsewhere the call would slow the whole process.
- */
+/** Only Linux has per-thread priorities. Elsewhere this would slow down the whole process. */
 function lowerPriority(): void {
   if (process.platform !== "linux") return;
   try {
     setPriority(Math.min(NICEST, getPriority() + NICER_BY));
   } catch {
-    // A sandbox may forbid it. The thread then works at the priority of the process.
+    // A sandbox may forbid this, leaving the thread at the process's priority.
   }
 }

@@ -1,7 +1,7 @@
 /**
- * Hashes and checks passwords with bcrypt, as etcd does. One hash takes about 60 ms of a processor
- * at the default cost. So it runs in threads that do nothing else (password-worker.ts). A thread
- * starts when it is needed, and ends when it has been idle for a while.
+ * Hashes and verifies passwords with bcrypt, as etcd does. A hash takes about 60 ms of CPU time at
+ * the default cost, so it runs on dedicated threads (password-worker.ts) that start on demand and
+ * exit when idle.
  */
 import { availableParallelism } from "node:os";
 import { Worker } from "node:worker_threads";
@@ -13,33 +13,33 @@ import { FairTurns, type Asker } from "./fair-turns.ts";
 import type { PasswordAnswer, PasswordOrder } from "./password-worker.ts";
 import { isPasswordHash } from "../../core/kv/accounts/account-change.ts";
 
-/** The costs that bcrypt knows, and etcd's default. Each step doubles the time. */
+/** The valid range of bcrypt costs, and etcd's default. Each step doubles the time. */
 export const BCRYPT_COSTS = { min: 4, max: 31, usual: 10 } as const;
-/** Bcrypt ignores what comes after this many bytes. */
+/** bcrypt ignores any bytes beyond this length. */
 const PASSWORD_BYTES_MAX = 72;
 const THREADS_MAX = 8;
 const WAITING_MAX = 4_096;
 const IDLE_MS = 10_000;
-/** A thread that needs longer for one hash is ended. The highest cost would hold it for days. */
+/** A thread that takes longer for one hash is terminated. The maximum cost would occupy it for days. */
 const HASH_MS_MAX = 60_000;
 const APPLICATION: Asker = { source: "" };
 
-/** Returns why the text cannot be a password, or undefined if it can. */
+/** Returns why the string is not a valid password, or undefined if it is valid. */
 export function passwordProblem(password: string): string | undefined {
   if (typeof password !== "string" || password === "") return "it must be a text that is not empty";
   if (Buffer.byteLength(password) > PASSWORD_BYTES_MAX) return `it must have at most ${PASSWORD_BYTES_MAX} bytes`;
-  // Implementations of bcrypt disagree about what such a password means.
+  // bcrypt implementations disagree on how to treat NUL bytes.
   return password.includes("\0") ? "it must have no zero byte" : undefined;
 }
 
 export interface PasswordThreadsOptions {
-  /** How many of these pools share the machine's cores. Default 1. */
+  /** Number of pools sharing the machine's cores. Defaults to 1. */
   readonly pools?: number | undefined;
-  /** The program of a thread. Default: password-worker.mjs of this package. */
+  /** Worker entry point. Defaults to this package's password-worker.mjs. */
   readonly entry?: URL | undefined;
 }
 
-/** A pool of threads. It keeps the process running only while it has work. */
+/** A thread pool that keeps the process alive only while it has work. */
 export class PasswordThreads {
   readonly #entry: URL | undefined;
   readonly #turns: FairTurns;
@@ -53,9 +53,9 @@ export class PasswordThreads {
   }
 
   /**
-   * Resolves with a hash that has a new salt. Rejects with INVALID_ARGUMENT for a password that is
-   * empty, has a zero byte or more than 72 bytes, and if a bundle lacks the file of the threads.
-   * Rejects with OVERLOADED if 4,096 passwords wait, and with INTERNAL if the thread has failed.
+   * Resolves with a freshly salted hash. Rejects with INVALID_ARGUMENT if the password is empty,
+   * contains a NUL byte or exceeds 72 bytes, or if a bundle lacks the worker file; with OVERLOADED
+   * if 4,096 passwords are queued; and with INTERNAL if the thread fails.
    */
   async hash(password: string, cost: number = BCRYPT_COSTS.usual, asker: Asker = APPLICATION): Promise<string> {
     const problem = passwordProblem(password);
@@ -65,15 +65,15 @@ export class PasswordThreads {
   }
 
   /**
-   * Tells whether the hash is that of the password. A text that cannot be a password or a hash
-   * gives false at once. Otherwise it rejects as `hash` does.
+   * Resolves with whether the password matches the hash. An invalid password or hash yields false
+   * immediately. Otherwise rejects like `hash`.
    */
   async check(password: string, hash: string, asker: Asker = APPLICATION): Promise<boolean> {
     if (passwordProblem(password) !== undefined || !isPasswordHash(hash)) return false;
     return (await this.#run({ kind: "check", password, hash }, asker)) === true;
   }
 
-  /** Ends the threads. All work that is not done rejects with CLOSED. */
+  /** Terminates the threads. Unfinished work rejects with CLOSED. */
   close(): void {
     this.#isClosed = true;
     for (const thread of this.#threads) thread.end(closedPool());
@@ -95,12 +95,12 @@ export class PasswordThreads {
   }
 }
 
-/** One thread, which has at most one order at a time. */
+/** A worker that handles one request at a time. */
 class PasswordThread {
   readonly #worker: Worker;
   readonly #onEnd: () => void;
   #work: { resolve(result: string | boolean): void; reject(error: EngineError): void } | undefined;
-  /** Ends the thread. While there is work, this timer also keeps the process running. */
+  /** Terminates the thread. While there is work, this timer also keeps the process alive. */
   #timer: NodeJS.Timeout | undefined;
 
   constructor(file: URL, onEnd: () => void) {
@@ -129,13 +129,13 @@ class PasswordThread {
     });
   }
 
-  /** Ends the thread, and rejects its work with the error. Further calls change nothing. */
+  /** Terminates the thread and rejects its work with `reason`. Idempotent. */
   end(reason: EngineError): void {
     clearTimeout(this.#timer);
     this.#onEnd();
     this.#work?.reject(reason);
     this.#work = undefined;
-    this.#worker.terminate().catch(() => {}); // Nobody waits for the thread any more.
+    this.#worker.terminate().catch(() => {}); // Nothing is waiting on the thread anymore.
   }
 
   #onAnswer(answer: PasswordAnswer): void {
@@ -159,15 +159,12 @@ function closedPool(): EngineError {
 
 let applicationThreads: PasswordThreads | undefined;
 
-/**
- * Hashes a password for the application, in threads that all its clients share. See
- * `PasswordThreads.hash`.
- */
+/** Hashes a password on a pool shared by all of the application's clients. See `PasswordThreads.hash`. */
 export function hashPassword(password: string, cost?: number): Promise<string> {
   return (applicationThreads ??= new PasswordThreads()).hash(password, cost);
 }
 
-/** Checks a password in the same threads. See `PasswordThreads.check`. */
+/** Verifies a password on the same pool. See `PasswordThreads.check`. */
 export function checkPassword(password: string, hash: string): Promise<boolean> {
   return (applicationThreads ??= new PasswordThreads()).check(password, hash);
 }

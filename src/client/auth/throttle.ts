@@ -1,10 +1,10 @@
 /**
- * Holds callers to the limits of watches and of operations per second. These limits protect a member,
- * so each member counts by itself (limit-meters.ts). The application is never counted.
+ * Enforces watch limits and operation rate limits. They protect the member, so each member counts
+ * independently (limit-meters.ts). The application is exempt.
  *
- * A call counts for a prefix only if the prefix has all of a key or a range that it names. Otherwise one
- * busy prefix would stop everybody who reads all keys. A call that is denied counts for no prefix, or
- * a stranger could use up what others need.
+ * A call is charged to a prefix only if the prefix fully contains one of its keys or ranges;
+ * otherwise one busy prefix would block every reader of the whole keyspace. Denied calls are not
+ * charged to any prefix, so that an unauthenticated client cannot exhaust the budget of others.
  */
 import { compareBytes, type KeyInterval } from "../../core/bytes.ts";
 import { intervalOfPrefix, type AccountLimit } from "../../core/kv/accounts/account-limits.ts";
@@ -32,26 +32,26 @@ interface CountedWatch {
 
 const NO_LIMITS: readonly AccountLimit[] = [];
 
-/** Each gate has one. */
+/** One per auth cache. */
 export class Throttle {
   readonly #gate: { readonly accounts: Accounts };
   readonly #clock: Clock;
   #meters: LimitMeters | undefined;
-  /** All watches of callers, because a limit may be set while they are open. */
+  /** All callers' watches, tracked because a limit may be set while they are open. */
   readonly #watches = new Set<CountedWatch>();
   #prefixes = new IntervalIndex<LimitedPrefix>();
-  /** The limits that #prefixes and the counts of watches were made for. */
+  /** The limits from which #prefixes and the watch counts were built. */
   #followed: Accounts["limits"] | undefined;
   #changes = 0;
 
-  /** Without `meters`, this thread has opened the node. It makes them when they are first needed. */
+  /** `meters` is undefined on the thread that opened the node, which creates them lazily. */
   constructor(gate: { readonly accounts: Accounts }, clock: Clock, meters: LimitMeters | undefined) {
     this.#gate = gate;
     this.#clock = clock;
     this.#meters = meters;
   }
 
-  /** While this is false, nobody needs to call take(). */
+  /** While false, take() can be skipped. */
   get isActive(): boolean {
     return this.#gate.accounts.limits.size > 0;
   }
@@ -60,12 +60,12 @@ export class Throttle {
     return (this.#meters ??= new LimitMeters(createMeterMemory(), 0));
   }
 
-  /** Counts one operation. Returns why it is refused, and then it has used up nothing. */
+  /** Charges one operation, or returns why it is rejected, in which case nothing is charged. */
   take(caller: Caller, needs: readonly Need[]): LimitExcess | undefined {
     return this.#take(this.#limitsOf(caller, needs), () => 1);
   }
 
-  /** Does the same for a batch of reads, in which each key is an operation. All or none are refused. */
+  /** Like take(), for a batch of reads with one operation per key. All or none are rejected. */
   takeEach(caller: Caller, needs: readonly Need[]): LimitExcess | undefined {
     const counts = new Map<AccountLimit, number>();
     for (const need of needs)
@@ -87,14 +87,14 @@ export class Throttle {
     return undefined;
   }
 
-  /** Counts a watch, or throws OVERLOADED. Returns a function that must be called when it has ended. */
+  /** Counts a watch, or throws OVERLOADED. Returns a function that must be called when the watch ends. */
   countWatch(caller: Caller, needs: readonly Need[]): () => void {
     this.follow();
     const watch = { caller, needs, limits: this.isActive ? this.#limitsOf(caller, needs) : NO_LIMITS };
     const release = (): void => {
       if (this.#watches.delete(watch)) for (const limit of watch.limits) this.meters.addWatches(limit, -1);
     };
-    // The watch is counted before it is judged. So two threads cannot both take the last place.
+    // Increment before checking, so that two threads cannot both take the last slot.
     this.#watches.add(watch);
     for (const limit of watch.limits) this.meters.addWatches(limit, 1);
     const full = watch.limits.find((limit) => this.meters.watches(limit) > (limit.values.watchesMax ?? Infinity));
@@ -103,12 +103,12 @@ export class Throttle {
     throw watchLimitError(full.of, full.values.watchesMax!);
   }
 
-  /** Adds what this member has counted. The limits of a remote client come with it already, or not at all. */
+  /** Adds this member's usage counts. For a remote client, limits arrive with their usage or not at all. */
   withUse(limits: readonly LimitInspection[] = []): readonly LimitInspection[] {
     return limits.map((limit) => ({ ...limit, use: limit.use ?? this.meters.useOf(limit) }));
   }
 
-  /** Counts the open watches again if the limits have changed. A lower limit ends none of them. */
+  /** Recounts open watches if the limits changed. Lowering a limit does not cancel any. */
   follow(): void {
     const { limits } = this.#gate.accounts;
     if (limits === this.#followed && limits.changes === this.#changes) return;

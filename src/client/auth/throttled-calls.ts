@@ -1,7 +1,7 @@
 /**
- * Says which of a user's calls to the node are operations, and takes them from the throttle. An
- * operation reads or writes keys, or grants a lease. Deletions and renewals are none, so that no limit
- * keeps anybody from making room or from holding a lock.
+ * Decides which of a user's calls count as operations and charges them to the throttle. An
+ * operation reads or writes keys or grants a lease. Deletes and keep-alives are exempt, so that a
+ * limit never prevents freeing space or holding a lock.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
@@ -15,7 +15,7 @@ import type { ToNode } from "../../node/context/boundary.ts";
 import { limitError } from "../calls/limit-errors.ts";
 import type { Throttle } from "./throttle.ts";
 
-/** Returns for each of these packed commands why it is refused, or undefined. */
+/** Returns, for each packed command, the limit it exceeds, or undefined. */
 export function takeCommands(throttle: Throttle, caller: Caller, commands: Uint8Array): (LimitExcess | undefined)[] {
   const reader = new CommandReader();
   reader.open(commands, FEATURE_LEVEL);
@@ -26,8 +26,8 @@ export function takeCommands(throttle: Throttle, caller: Caller, commands: Uint8
 }
 
 /**
- * Returns the call as it may be sent, or throws OVERLOADED. If only some commands of a batch are
- * refused, their refusals take their places, and the others go on.
+ * Returns the call to send, or throws OVERLOADED. If only some commands in a batch are rejected,
+ * they are replaced by their rejections and the rest proceed.
  */
 export function throttled(throttle: Throttle, caller: Caller, call: ToNode, needs: readonly Need[]): ToNode {
   let excess: LimitExcess | undefined;
@@ -35,12 +35,13 @@ export function throttled(throttle: Throttle, caller: Caller, call: ToNode, need
     const excesses = takeCommands(throttle, caller, call.record.subarray(BATCH_PREFIX_BYTES));
     if (excesses.every((one) => one === undefined)) return call;
     if (excesses.includes(undefined)) return { ...call, record: withRefusals(call.record, excesses) };
-    // A refusal in the log would cost the cluster as much as the write. The batch has one error.
+    // Logging a rejection would cost the cluster as much as the write, so fail the whole batch with
+    // one error.
     excess = excesses[0];
   }
   // The values of a write's result belong to that write.
   else if (call.kind === "read" && call.modRevisions === undefined) excess = throttle.takeEach(caller, needs);
-  // The further pages of a scan belong to the operation that has begun it.
+  // Later pages of a scan are part of the operation that started it.
   else if (call.kind === "readTxn" || (call.kind === "range" && call.pinned === 0)) excess = throttle.take(caller, needs);
   if (excess !== undefined) throw limitError(excess);
   return call;

@@ -1,6 +1,6 @@
 /**
- * Sends calls to the node as those of one caller. Writes carry the caller through the log. Every other
- * call is judged before it leaves, and a read once more when its answer is there.
+ * Sends calls to the node on behalf of one caller. Writes carry the caller through the log. All
+ * other calls are authorized before they are sent, and reads again when their response arrives.
  */
 import { accountOf, type Caller } from "../../core/kv/accounts/caller.ts";
 import { NEEDS_ADMIN, type Need } from "../../core/kv/accounts/judge.ts";
@@ -23,12 +23,12 @@ import type { Gate } from "./gate.ts";
 import { limitError } from "../calls/limit-errors.ts";
 import { takeCommands, throttled } from "./throttled-calls.ts";
 
-/** Returns the context in which an engine's calls are the caller's. */
+/** Returns a context in which the engine's calls run as `caller`. */
 export function userContext(own: EngineContext, gate: Gate, caller: Caller): EngineContext<UserCalls> {
   return new EngineContext({ calls: new UserCalls(own, gate, caller), clock: own.clock, settings: own.settings });
 }
 
-/** A call that is not part of a batch. */
+/** An unbatched request. */
 interface Question {
   readonly call: CallId;
   readonly asked: ToNode;
@@ -44,11 +44,11 @@ export class UserCalls extends CallSender implements WatchRights {
   readonly #clock: Clock;
   readonly #gate: Gate;
   readonly #audit: AuditLog | undefined;
-  /** The questions under way of which the audit log must hear. */
+  /** In-flight requests that must be reported to the audit log. */
   readonly #audited = new Map<CallId, AuditedCall>();
-  /** The questions that wait at the gate. */
+  /** Requests waiting on the auth cache. */
   readonly #waiting = new Set<CallId>();
-  /** Writes and the pieces of a backup must stay in order. This settles when all that wait have left. */
+  /** Keeps writes and backup chunks in order. Settles once all waiting ones have been sent. */
   #lastOrdered: Promise<unknown> | undefined;
   readonly #ends = new Set<(error: EngineError) => void>();
   #isClosed = false;
@@ -86,7 +86,7 @@ export class UserCalls extends CallSender implements WatchRights {
     const excess = throttle.isActive ? takeCommands(throttle, this.caller, batch.lastCommand())[0] : undefined;
     if (excess === undefined) return this.#calls.wrote(waiter, this.caller);
     batch.removeLast();
-    // No waiter expects its answer before wrote() has returned.
+    // Waiters do not expect a result before wrote() returns.
     void Promise.resolve().then(() => waiter.reject(limitError(excess)));
   }
 
@@ -159,13 +159,13 @@ export class UserCalls extends CallSender implements WatchRights {
     return { call, reply };
   }
 
-  /** Returns the call as it goes to the node. Throws OVERLOADED if a limit refuses it. */
+  /** Returns the call as it is sent to the node. Throws OVERLOADED if it exceeds a limit. */
   #sendable(asked: ToNode, needs: readonly Need[]): ToNode {
     const { caller } = this;
     const gate = this.#gate;
     const call = gate.throttle.isActive ? throttled(gate.throttle, caller, asked, needs) : asked;
     if (call.kind === "inspect" && !gate.allows(caller, NEEDS_ADMIN)) {
-      // Limits name users and prefixes. So only an administrator sees those of others.
+      // Limits reveal user names and prefixes, so only administrators see those of others.
       const user = accountOf(caller);
       return { ...call, limitsOf: user === undefined ? undefined : { user } };
     }
@@ -178,7 +178,7 @@ export class UserCalls extends CallSender implements WatchRights {
   #judged<T extends FromNode>(message: ToNode, needs: readonly Need[], answer: T): T {
     if (this.#gate.isOpenTo(this.caller)) return answer;
     const refusal = this.#gate.refusal(this.caller, needs);
-    // The error must not name a key that only the answer has.
+    // The error must not reveal a key that appears only in the response.
     const denied = refusal ?? (this.#gate.refusal(this.caller, needsOfAnswer(answer)) && accountError("readDenied"));
     if (denied === undefined) return answer;
     if (isHeldCall(message) && "call" in message) this.tell({ kind: "cancel", call: message.call });
@@ -243,13 +243,13 @@ export class UserCalls extends CallSender implements WatchRights {
     return release;
   }
 
-  /** Ends the watches, and refuses later calls. Calls under way go on. */
+  /** Cancels watches and rejects later calls. In-flight calls continue. */
   close(): void {
     this.#isClosed = true;
     for (const end of this.#ends) end(userClosedError());
   }
 
-  /** Tells the audit log of an error if it is a denial, and returns it. */
+  /** Audits the error if it is a denial, and returns it. */
   #noted<T>(operation: string, needs: readonly Need[], error: T): T {
     auditDenial(this.#audit, { caller: this.caller, operation, needs }, error);
     return error;

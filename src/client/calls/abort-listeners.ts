@@ -1,13 +1,13 @@
 /**
- * Listens to signals that many calls share. Node.js prints a warning when a signal has eleven
- * listeners, and an engine must print nothing. So each signal gets only one.
+ * Multiplexes abort listeners for signals shared by many calls. Node.js warns when a signal has
+ * more than ten listeners, and an engine must not print anything, so each signal gets just one.
  */
 
 const heard: WeakMap<AbortSignal, Set<() => void>> = new WeakMap();
 
 /**
- * Calls `onAbort` once when the signal aborts. The signal must not have aborted yet. forgetAbort()
- * undoes this.
+ * Calls `onAbort` once when the signal aborts. The signal must not be aborted already. Undo with
+ * forgetAbort().
  */
 export function onAbortOf(signal: AbortSignal, onAbort: () => void): void {
   const known = heard.get(signal);
@@ -20,10 +20,7 @@ export function onAbortOf(signal: AbortSignal, onAbort: () => void): void {
   signal.addEventListener("abort", tellAll, { once: true });
 }
 
-/**
- * Removes a listener. Does nothing if it was never added, was already called, or was removed
- * before.
- */
+/** Removes a listener. No-op if it was never added, has fired, or was already removed. */
 export function forgetAbort(signal: AbortSignal, onAbort: () => void): void {
   const listeners = heard.get(signal);
   if (listeners === undefined || !listeners.delete(onAbort) || listeners.size > 0) return;

@@ -1,4 +1,4 @@
-/** The errors of calls that are denied, and of changes of users and roles that are refused. */
+/** Errors for denied calls and for rejected changes to users and roles. */
 import type { KeyInterval } from "../../core/bytes.ts";
 import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
 import { refusalOfDenial, type Denial, type Need } from "../../core/kv/accounts/judge.ts";
@@ -6,7 +6,7 @@ import { ACCOUNTS_BYTES_MAX, LIMITED_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_ROLES
 import type { RefusalCode } from "../../core/kv/refusals.ts";
 import { EngineError } from "../../errors.ts";
 
-/** The reasons in the details of errors. Servers choose etcd's errors by them. */
+/** Reasons used in error details. Servers map them to etcd's errors. */
 export const AUTH_REASONS = {
   noUser: "auth is on, and nobody has logged in",
   badToken: "the token is not valid, or not any more",
@@ -19,7 +19,7 @@ export const AUTH_REASONS = {
 
 const ACCOUNTS_FULL = `there can be ${USERS_MAX} users with ${USER_ROLES_MAX} roles each, and ${ROLES_MAX} roles with \
 ${ROLE_GRANTS_MAX} permissions each, in ${ACCOUNTS_BYTES_MAX} bytes together`;
-/** An error shows so many bytes of a key. */
+/** Maximum bytes of a key shown in an error. */
 const TARGET_BYTES_MAX = 256;
 /** An error lists at most this many keys. */
 const TARGETS_MAX = 8;
@@ -57,7 +57,7 @@ export function isAccountRefusal(code: RefusalCode): code is AccountRefusal {
   return code in ERRORS;
 }
 
-/** `name` is that of the key, the user or the role, if it is known. */
+/** `name` is the key, user or role, if known. */
 export function accountError(code: AccountRefusal, name?: string): EngineError {
   return ERRORS[code](name);
 }
@@ -90,7 +90,7 @@ export function namingDenied(error: EngineError, needs: () => readonly Need[]): 
   return new EngineError("PERMISSION_DENIED", `no role of the user allows to ${access} ${choices.join(", or ")}`, { access });
 }
 
-/** Adds the name of the user or the role to an error. Members refuse without naming it. */
+/** Adds the user or role name to an error, since members omit it from rejections. */
 export function namingAccount(error: EngineError, change: AccountChange): EngineError {
   const exists = EngineError.is(error, "ALREADY_EXISTS");
   if (!exists && !EngineError.is(error, "NOT_FOUND")) return error;
@@ -102,7 +102,7 @@ export function namingAccount(error: EngineError, change: AccountChange): Engine
   return accountError(what === "permission" ? "permissionNotFound" : exists ? "roleExists" : "roleNotFound", role);
 }
 
-/** Returns a key or an interval for people. Long keys are cut. */
+/** Formats a key or interval for display, truncating long keys. */
 export function describeKeys(where: Uint8Array | KeyInterval): string {
   if ("length" in where) return Buffer.from(where.subarray(0, TARGET_BYTES_MAX)).toString();
   const { start, end } = where;

@@ -1,6 +1,6 @@
 /**
- * Checks the arguments of callers before anything is sent: wrong types, unknown options, and text
- * that cannot be a key.
+ * Validates caller arguments before anything is sent: wrong types, unknown options and strings that
+ * are not valid keys.
  */
 import { intervalOf, prefixEnd, type KeyInterval } from "../../core/bytes.ts";
 import { describeValue, isKey } from "../checks.ts";
@@ -14,13 +14,13 @@ import type { Lease } from "../lease.ts";
 const EMPTY = new Uint8Array(0);
 const SHORT_KEY_MAX = 64;
 const keyScratch = Buffer.allocUnsafeSlow(4096);
-/** The views of `keyScratch` for short keys, by their length. Making one costs as much as packing a put. */
+/** Cached views of `keyScratch` for short keys, by length. Creating one costs as much as packing a put. */
 const keyViews: (Uint8Array | undefined)[] = Array.from({ length: SHORT_KEY_MAX + 1 });
 const valueScratch = Buffer.allocUnsafeSlow(4096);
 
 /**
- * Turns text into UTF-8. A lone surrogate is refused, because two different texts would become the
- * same bytes.
+ * Encodes a string as UTF-8. Lone surrogates are rejected, because distinct strings would encode to
+ * the same bytes.
  */
 export function toBytes(value: string | Uint8Array, argument: string): Uint8Array {
   if (typeof value === "string") {
@@ -28,11 +28,11 @@ export function toBytes(value: string | Uint8Array, argument: string): Uint8Arra
       throw invalidArgument(argument, "text with a lone surrogate has no UTF-8 form");
     return Buffer.from(value, "utf8");
   }
-  // This accepts a Uint8Array of another realm, but no object that only looks like one.
+  // Accepts a Uint8Array from another realm, but not a lookalike object.
   if (!types.isUint8Array(value)) throw invalidArgument(argument, `it must be text or bytes, not ${describeValue(value)}`);
   const prototype: unknown = Object.getPrototypeOf(value);
   const isPlain = (prototype === Uint8Array.prototype || prototype === Buffer.prototype) && !Object.hasOwn(value, "length");
-  // A subclass may override properties. So only its bytes are used.
+  // A subclass may override properties, so use only its bytes.
   const bytes = isPlain ? value : new Uint8Array(value as Uint8Array);
   if (bytes.byteLength === 0 && isDetached(value))
     throw invalidArgument(argument, "its buffer was transferred away: it has no bytes any more");
@@ -41,7 +41,7 @@ export function toBytes(value: string | Uint8Array, argument: string): Uint8Arra
 
 function isDetached(bytes: Uint8Array): boolean {
   try {
-    // A view can be made of every buffer that was not transferred away.
+    // Creating a view throws only if the buffer is detached.
     return new Uint8Array(bytes.buffer).byteLength < 0;
   } catch {
     return true;
@@ -49,8 +49,8 @@ function isDetached(bytes: Uint8Array): boolean {
 }
 
 /**
- * Does the same as toBytes() for a value that is copied before the next call. Short text is
- * written over the previous one, which saves an allocation.
+ * Like toBytes(), for a value that is copied before the next call. Short strings reuse a scratch
+ * buffer to save an allocation.
  */
 function toTransientBytes(value: string | Uint8Array, argument: string, scratch: Buffer): Uint8Array {
   if (typeof value !== "string" || value.length * 3 > scratch.byteLength) return toBytes(value, argument);
@@ -59,18 +59,15 @@ function toTransientBytes(value: string | Uint8Array, argument: string, scratch:
   return scratch.subarray(0, scratch.write(value, 0, "utf8"));
 }
 
-/** The result is valid until the next call of this function. */
+/** The result is valid only until the next call. */
 export function toValue(value: Value): Uint8Array {
   return toTransientBytes(value, "value", valueScratch);
 }
 
-/** The bytes that writeKey() writes. */
+/** The output buffer of writeKey(). */
 export const writtenKey: Uint8Array = keyScratch;
 
-/**
- * Writes a short key of plain characters to `writtenKey`, and returns its length. Returns 0 if
- * toKey() must do it.
- */
+/** Fast path: writes a short ASCII key to `writtenKey` and returns its length, or 0 if toKey() is needed. */
 export function writeKey(key: Key): number {
   if (typeof key !== "string" || key.length > SHORT_KEY_MAX) return 0;
   for (let i = 0; i < key.length; i++) {
@@ -81,11 +78,11 @@ export function writeKey(key: Key): number {
   return key.length;
 }
 
-/** The result is valid until the next call of this function. */
+/** The result is valid only until the next call. */
 export function toKey(key: Key): Uint8Array {
   const written = writeKey(key);
   if (written > 0) return (keyViews[written] ??= keyScratch.subarray(0, written));
-  // A text has at least as many bytes as UTF-16 units. So text that is too long can be refused
+  // A string has at least as many UTF-8 bytes as UTF-16 units, so an oversized one can be rejected
   // without encoding it.
   const bytes = typeof key === "string" && key.length > KEY_BYTES_MAX ? undefined : toTransientBytes(key, "key", keyScratch);
   if (bytes === undefined || bytes.byteLength === 0 || bytes.byteLength > KEY_BYTES_MAX)
@@ -93,10 +90,7 @@ export function toKey(key: Key): Uint8Array {
   return bytes;
 }
 
-/**
- * Returns the id of a lease, which callers give as an id or as a held lease. Throws
- * INVALID_ARGUMENT for anything else.
- */
+/** Returns the lease ID, given an ID or a lease handle. Throws INVALID_ARGUMENT for anything else. */
 export function leaseIdOf(lease: LeaseId | Lease): string;
 export function leaseIdOf(lease: LeaseId | Lease | undefined): string | undefined;
 export function leaseIdOf(lease: LeaseId | Lease | undefined): string | undefined {
@@ -111,7 +105,7 @@ export function leaseIdOf(lease: LeaseId | Lease | undefined): string | undefine
   return canonical;
 }
 
-/** Returns the interval for a range. Only `all: true` selects everything. */
+/** Converts a range to an interval. Only `all: true` selects the whole keyspace. */
 export function toInterval(range: KeyRange): KeyInterval {
   if (typeof range !== "object" || range === null)
     throw invalidArgument("range", `it must be { prefix }, { start, end? } or { all: true }, not ${describeValue(range)}`);
@@ -146,7 +140,7 @@ export function toTargetInterval(target: Target): KeyInterval {
   return intervalOf(toKey(target));
 }
 
-/** Adds the key to an error. Members refuse without naming it, but the call has only one key. */
+/** Adds the key to the error of a single-key call, since members omit it from rejections. */
 export function namingKey<E>(error: E, key: Key): E | EngineError {
   const id = typeof key === "string" ? key : Buffer.from(key).toString("hex");
   if (EngineError.is(error, "INVALID_VALUE")) return invalidValue(id, error.details.issues);

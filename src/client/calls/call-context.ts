@@ -1,7 +1,7 @@
 /**
- * The parts that all calls of one engine share: its settings and defaults, the checks of options,
- * the way a signal ends a call, and the way a command gets into the batch of the tick. It knows no
- * particular call.
+ * State and helpers shared by all of an engine's calls: settings and defaults, option validation,
+ * abort handling, and adding commands to the current tick's batch. Independent of any specific
+ * call.
  */
 import { ANY_STALENESS } from "../../node/context/boundary.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
@@ -19,12 +19,12 @@ import type { ReadOptions } from "../kv.ts";
 import type { EngineSettings } from "../options/engine-options.ts";
 import type { CallSender } from "./call-sender.ts";
 
-/** The options of every call. */
+/** Options accepted by every call. */
 export const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
-/** The options of every read. */
+/** Options accepted by every read. */
 export const READ_OPTIONS: readonly string[] = [...CALL_OPTIONS, "consistency", "revision", "minRevision", "stalenessMsMax"];
 
-/** The options of a read, with their defaults. */
+/** Validated read options with defaults applied. */
 export interface CheckedRead {
   readonly consistency: Consistency;
   readonly minRevision: number;
@@ -32,32 +32,32 @@ export interface CheckedRead {
   readonly timeoutMs: number;
 }
 
-/** How one command is sent. */
+/** Options for sending one command. */
 export interface CommandCall {
   readonly signal: AbortSignal | undefined;
   readonly timeoutMs: number;
-  /** The command must not wait for others. */
+  /** The command must not queue behind others. */
   readonly isUrgent?: boolean;
-  /** The command changes accounts. For an administrator it has reserved capacity. */
+  /** The command changes the auth store. Administrators get reserved capacity for it. */
   readonly isOfAccounts?: boolean;
-  /** Adds what the caller knows to the error of the members. */
+  /** Enriches the members' error with context that only the caller has. */
   readonly explain?: (error: EngineError) => EngineError;
 }
 
-/** The context of calls that may be the application's or a user's. */
+/** Context for calls made by either the application or a user. */
 export type SenderContext = EngineContext<CallSender>;
 
-/** Each engine has one, and so has each client of a user. */
+/** One per engine and one per user client. */
 export class EngineContext<Sender extends CallSender = Calls> {
   readonly calls: Sender;
   readonly clock: Clock;
   readonly settings: EngineSettings;
   /**
-   * The engine is closing or closed, or its node is gone. From now on nothing may be answered from
-   * shared memory.
+   * Set once the engine starts closing or its node is gone. Nothing may be served from shared
+   * memory after that.
    */
   ended = false;
-  /** It is undefined without the option `audit`. */
+  /** Undefined unless the `audit` option is set. */
   audit: AuditLog | undefined = undefined;
 
   constructor(parts: { readonly calls: Sender; readonly clock: Clock; readonly settings: EngineSettings }) {
@@ -67,8 +67,8 @@ export class EngineContext<Sender extends CallSender = Calls> {
   }
 
   /**
-   * Returns the time that the call may take, in milliseconds. Throws if `timeoutMs` is invalid, or
-   * if the signal has already aborted.
+   * Returns the effective timeout in milliseconds. Throws if `timeoutMs` is invalid or the signal
+   * is already aborted.
    */
   timeout(timeoutMs: number | undefined, signal: AbortSignal | undefined): number {
     checkTimeout(timeoutMs);
@@ -78,7 +78,7 @@ export class EngineContext<Sender extends CallSender = Calls> {
     return chosen === Number.POSITIVE_INFINITY ? Number.MAX_SAFE_INTEGER : chosen;
   }
 
-  /** Throws INVALID_ARGUMENT for an option that is not in `known`, and for an invalid value. */
+  /** Throws INVALID_ARGUMENT for an invalid value or an option not in `known`. */
   checkRead(options: ReadOptions, known: ReadonlySet<string>): CheckedRead {
     checkOptions(options, known, "options");
     const { consistency, revision, minRevision, timeoutMs, signal } = options;
@@ -103,8 +103,8 @@ export class EngineContext<Sender extends CallSender = Calls> {
   }
 
   /**
-   * Packs one command into the batch of the tick, and resolves with what `read` makes of its
-   * result. By default that is nothing. `read` may throw the error with which the call rejects.
+   * Packs one command into the current tick's batch and resolves with the result as decoded by
+   * `read` (undefined by default). `read` may throw to reject the call.
    */
   command<T>(
     call: CommandCall,
@@ -126,9 +126,9 @@ export class EngineContext<Sender extends CallSender = Calls> {
   }
 
   /**
-   * Sends a call that needs a higher feature level than this thread knows of. A node that has just
-   * started may not know the level yet, so a linearizable read asks for it first. If it is too low,
-   * the call rejects with UNSUPPORTED, and nothing reaches the log.
+   * Sends a call that requires a higher feature level than this thread has seen. A freshly started
+   * node may not know the level yet, so it is first fetched with a linearizable read. If it is too
+   * low, the call rejects with UNSUPPORTED and nothing reaches the log.
    */
   async atLevel<T>(level: number, { signal, timeoutMs }: CommandCall, send: (leftMs: number) => Promise<T>): Promise<T> {
     const { calls, clock } = this;
@@ -145,8 +145,8 @@ export class EngineContext<Sender extends CallSender = Calls> {
   }
 
   /**
-   * Returns a promise that rejects when the signal aborts. The call goes on in its batch, but its
-   * answer is ignored.
+   * Returns a promise that rejects when the signal aborts. The call stays in its batch, but its
+   * response is ignored.
    */
   abortable<T>(
     signal: AbortSignal | undefined,
@@ -171,7 +171,7 @@ export class EngineContext<Sender extends CallSender = Calls> {
     });
   }
 
-  /** Does the same for a call that has its own id. The node is told to give it up. */
+  /** Like abortable(), for a call with its own ID. Also asks the node to cancel it. */
   cancellable<T>(signal: AbortSignal | undefined, call: number, reply: Promise<T>, isWrite = false): Promise<T> {
     if (signal === undefined) return reply;
     return new Promise<T>((resolve, reject) => {
@@ -186,7 +186,7 @@ export class EngineContext<Sender extends CallSender = Calls> {
   }
 }
 
-/** Returns the error of a call whose signal has aborted. */
+/** Creates the error for an aborted call. */
 export function aborted(signal: AbortSignal, mayHaveApplied: boolean): EngineError {
   const reason: unknown = signal.reason;
   return new EngineError(

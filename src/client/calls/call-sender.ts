@@ -1,6 +1,6 @@
 /**
- * The calls of a client reach their node through this interface. Calls sends them as the
- * application's, and UserCalls (auth/user-calls.ts) judges them as a user's.
+ * The interface through which a client's calls reach the node. Calls sends them as the application,
+ * and UserCalls (auth/user-calls.ts) authorizes them as a user.
  */
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import { AnswerReader, ReadBatch, READS_MAX } from "../../core/kv/reads/point-reads.ts";
@@ -12,15 +12,15 @@ import { tooMuch } from "./refusal-errors.ts";
 
 export type RangeReply = FromNode & { readonly kind: "range" };
 
-/** A call under way, with the promise of its answer. */
+/** An in-flight call and the promise of its response. */
 export interface Asked<K extends FromNode["kind"]> {
   readonly call: CallId;
   readonly reply: Promise<FromNode & { readonly kind: K }>;
 }
 
 /**
- * The promise of one write. `take` reads the write's own result, at which the reader stands. If it
- * throws an EngineError, the write rejects with that.
+ * Settles one write. `take` receives the reader positioned at the write's result; if it throws an
+ * EngineError, the write rejects with it.
  */
 export interface WriteWaiter {
   /** Where the response goes. The long values of the result are not read while that is congested. */
@@ -34,7 +34,7 @@ export interface ReadWaiter {
   reject(error: EngineError): void;
 }
 
-/** How new the answer must be, and how long the call may take. */
+/** A read's freshness requirements and timeout. */
 export interface Freshness {
   readonly consistency: Consistency;
   readonly minRevision: number;
@@ -43,31 +43,28 @@ export interface Freshness {
 }
 
 export abstract class CallSender {
-  /** The feature level of the cluster. Commands that are newer are refused here. */
+  /** The cluster's feature level. Commands that require a higher one are rejected locally. */
   abstract featureLevel: number;
   /** The limit on the result of one write, with its values. */
   abstract readonly resultBytesMax: number;
 
   /**
-   * Returns the batch of the tick. The caller packs one command into it and then calls wrote().
-   * Throws the error with which the caller's promise must reject.
+   * Returns the current tick's batch. The caller packs one command into it, then calls wrote().
+   * Throws if the call must be rejected.
    */
   abstract writes(timeoutMs: number, isUrgent?: boolean, isOfAccounts?: boolean): CommandBatch;
-  /** Says that the command is in the batch that writes() has returned. */
+  /** Registers the waiter for the command just packed into the batch from writes(). */
   abstract wrote(waiter: WriteWaiter): void;
-  /** Reads one key, together with the other reads of this tick. */
+  /** Reads one key, batched with the other reads of this tick. */
   abstract read(key: Uint8Array, options: Freshness, waiter: ReadWaiter): void;
-  /** Sends a question that is not part of a batch. Its answer has its own kind. */
+  /** Sends an unbatched request, whose response has its own kind. */
   abstract ask<K extends FromNode["kind"]>(timeoutMs: number, question: (call: CallId) => ToNode, isWrite?: boolean): Asked<K>;
-  /** Sends a message that gets no answer here. It leaves with the tick, in order. */
+  /** Sends a one-way message, in order, at the end of the tick. */
   abstract tell(message: ToNode): void;
-  /** Gives a question up. Its promise never settles. */
+  /** Abandons a request. Its promise never settles. */
   abstract cancel(call: CallId): void;
 
-  /**
-   * Reads many keys, all as of one revision. 0 means the present one. They have a batch of their
-   * own.
-   */
+  /** Reads multiple keys at one revision (0 for the current one), in a batch of their own. */
   readMany(
     keys: readonly Uint8Array[],
     revision: number,
@@ -95,8 +92,8 @@ export abstract class CallSender {
   }
 
   /**
-   * Sends a transaction that only reads. The packed bytes belong to the node from now on.
-   * `bytesMax` limits the answer, and 0 means the node's own limit.
+   * Sends a read-only transaction, transferring ownership of the packed bytes to the node.
+   * `bytesMax` limits the response size; 0 means the node's own limit.
    */
   readTxn(txn: Uint8Array, options: Freshness, bytesMax = 0): Asked<"written"> {
     return this.ask(options.timeoutMs, (call) => ({ kind: "readTxn", call, txn, bytesMax, ...options }));
@@ -122,7 +119,7 @@ export abstract class CallSender {
     }));
   }
 
-  /** If `to` is undefined, the voter that has most of the log takes over. */
+  /** If `to` is undefined, the most up-to-date voter takes over. */
   moveLeader(to: string | undefined, timeoutMs: number): Asked<"moved"> {
     return this.ask(timeoutMs, (call) => ({ kind: "moveLeader", call, to, timeoutMs }), true);
   }
@@ -135,25 +132,25 @@ export abstract class CallSender {
     return this.ask(timeoutMs, (call) => ({ kind: "inspect", call, timeoutMs, limitsOf }));
   }
 
-  /** `revision` 0 means the newest revision that this node has applied. */
+  /** A `revision` of 0 means the latest revision applied by this node. */
   hash(revision: number, timeoutMs: number): Asked<"hash"> {
     return this.ask(timeoutMs, (call) => ({ kind: "hash", call, revision, timeoutMs }));
   }
 
   /**
-   * Asks for the next piece of a backup. `backup` 0 begins a backup, and the id of that call then
-   * names it.
+   * Requests the next chunk of a backup. A `backup` of 0 starts a new one, which that call's ID
+   * then identifies.
    */
   backup(backup: CallId, timeoutMs: number): Asked<"backup"> {
     return this.ask(timeoutMs, (call) => ({ kind: "backup", call, backup, timeoutMs }));
   }
 
-  /** Asks whether auth is on, and for the users or the roles. */
+  /** Requests the auth status and, optionally, the users or roles. */
   accounts(list: "none" | "users" | "roles", timeoutMs: number): Asked<"accounts"> {
     return this.ask(timeoutMs, (call) => ({ kind: "accounts", call, list, timeoutMs }));
   }
 
-  /** Asks who has written these revisions. */
+  /** Requests the authors of these revisions. */
   authors(revisions: readonly number[], timeoutMs: number): Asked<"authors"> {
     return this.ask(timeoutMs, (call) => ({ kind: "authors", call, revisions, timeoutMs }));
   }

@@ -1,7 +1,7 @@
 /**
- * The calls under way, and their messages to the node. All writes of a tick go as one batch, and
- * its reads of single keys as another. Other calls go one by one. Each batch gets one answer.
- * Every promise settles exactly once, whatever the node does.
+ * Tracks in-flight calls and their messages to the node. Within an event-loop tick, all writes form
+ * one batch and all single-key reads another; other calls are sent individually. Each batch gets
+ * one response. Every promise settles exactly once, whatever the node does.
  */
 import { failure } from "../caller-stack.ts";
 import { refusalError } from "./refusal-errors.ts";
@@ -21,10 +21,7 @@ import { ValueFetcher } from "./value-fetcher.ts";
 interface Call {
   readonly isWrite: boolean;
   readonly timeoutMs: number;
-  /**
-   * When this call is given up, in the time of #livedMs. The node should have answered long
-   * before.
-   */
+  /** When to abandon the call, on the #livedMs clock. The node should have responded well before. */
   readonly giveUpAt: number;
   fail(error: EngineError): void;
   succeed(message: FromNode): void;
@@ -36,7 +33,7 @@ export interface CallsOptions {
   readonly requestBytesMax: number;
   /** The limit on the result of a write that has a caller. Default: that of the application. */
   readonly userResultBytesMax?: number | undefined;
-  /** The first id. Several threads that share a node must use different ids. The default is 1. */
+  /** The first call ID; defaults to 1. Threads that share a node must use distinct IDs. */
   readonly firstCall?: CallId | undefined;
   post(messages: readonly ToNode[]): void;
 }
@@ -60,18 +57,15 @@ interface OpenReads {
 }
 
 /**
- * A batch is closed when it is larger than this. A larger entry would hold up a link or a disk for
- * too long.
+ * A batch is sealed once it exceeds this size. A larger entry would stall a peer connection or the
+ * disk for too long.
  */
 export const BATCH_BYTES_MAX: number = 256 << 10;
-/**
- * The node answers every call by its deadline. If there is no answer this long after it, the
- * node's thread hangs.
- */
+/** The node responds to every call by its deadline, so silence this long past it means its thread is hung. */
 const GRACE_MS = 2_000;
 /**
- * After this many bytes of answers, the node is told that this thread has looked at them.
- * The node's limit is several times as large.
+ * Consumed response bytes are acknowledged to the node in units of this size. The node's
+ * backpressure limit is several times larger.
  */
 const TAKEN_BYTES: number = 1 << 20;
 const SWEEP_MS = 500;
@@ -83,30 +77,26 @@ export class Calls extends CallSender {
   readonly #calls = new Map<CallId, Call>();
   #outbox: ToNode[] = [];
   #writes: OpenWrites | undefined;
-  /**
-   * Writes that must not wait for others, such as renewals of leases. They have a batch of their
-   * own.
-   */
+  /** A separate batch for writes that must not queue behind others, such as lease keep-alives. */
   #urgentWrites: OpenWrites | undefined;
-  /** The one of the two into which the caller packs its command. */
+  /** Whichever of the two batches the caller is packing into. */
   #packed: OpenWrites | undefined;
   #reads: OpenReads | undefined;
   #batchCallsMax = Math.min(COMMANDS_MAX, READS_MAX);
   #batchBytesMax = BATCH_BYTES_MAX;
   #sharedBytesMax = Number.POSITIVE_INFINITY;
-  /** A batch begins with room for a little more than the last one had, so that it seldom grows. */
+  /** Initial batch capacity: slightly more than the last batch's size, so that it rarely grows. */
   #capacityBytes = 0;
   #scheduled = false;
   #nextCall: CallId;
   #pending = 0;
-  /** The bytes of answers that this thread has looked at since it last told the node. */
+  /** Response bytes consumed since the last acknowledgment to the node. */
   #takenBytes = 0;
   #sweep: Timer | undefined;
   #sweptAt = 0;
   /**
-   * The time in which this thread has run. If the thread was blocked, two sweeps at most are
-   * counted. The answers that arrived meanwhile are read after the timer, so otherwise the timer
-   * would give their calls up.
+   * Time for which this thread has been responsive. A blocked period counts as at most two sweeps;
+   * otherwise the timer, which fires before queued responses are read, would abandon their calls.
    */
   #livedMs = 0;
   featureLevel = 1;
@@ -165,10 +155,10 @@ export class Calls extends CallSender {
     return writes.batch;
   }
 
-  /** Returns the waiter that takes the place of a write's own. The audit log sets this. */
+  /** Hook that wraps a write's waiter. Set by the audit log. */
   observeWrite: ((batch: CommandBatch, waiter: WriteWaiter, caller: Caller | undefined) => WriteWaiter) | undefined;
 
-  /** Without `caller`, the command is the application's. */
+  /** Without `caller`, the command runs as the application. */
   wrote(waiter: WriteWaiter, caller?: Caller): void {
     if (this.#packed!.batch.bytes > this.#sharedBytesMax && this.#packed === this.#writes) this.#isolateLast();
     const { batch, waiters, hasCaller } = this.#packed!;
@@ -214,7 +204,7 @@ export class Calls extends CallSender {
     return this.askAs(this.#nextCall++, timeoutMs, question, isWrite);
   }
 
-  /** Does the same as ask(), with an id that newId() has given. `reserve` replaces that of the call's kind. */
+  /** Like ask(), with an ID from newId(). `reserve` overrides the default for the call's kind. */
   askAs<K extends FromNode["kind"]>(
     call: CallId,
     timeoutMs: number,
@@ -236,7 +226,7 @@ export class Calls extends CallSender {
     return { call, reply };
   }
 
-  /** Refuses all later calls with this error. Calls under way go on. */
+  /** Rejects all later calls with this error. In-flight calls continue. */
   refuse(refusal: EngineError): void {
     this.#refusal ??= refusal;
   }
@@ -255,7 +245,7 @@ export class Calls extends CallSender {
     return this.#nextCall++;
   }
 
-  /** Handles an answer to a call. Returns false for any other message. */
+  /** Handles a response to a call. Returns false for any other message. */
   receive(message: FromNode): boolean {
     if (message.kind === "failed") {
       const call = this.#remove(message.call);
@@ -270,7 +260,10 @@ export class Calls extends CallSender {
     return true;
   }
 
-  /** Counts the bytes of answers. The node sends no more of them than this thread looks at. */
+  /**
+   * Accounts for consumed response bytes. The node sends responses only as fast as this thread
+   * consumes them.
+   */
   #take(message: FromNode & { readonly call: CallId }): void {
     this.#takenBytes += unreadBytesOf(message);
     if (this.#takenBytes < TAKEN_BYTES) return;
@@ -279,13 +272,10 @@ export class Calls extends CallSender {
     this.onTaken?.();
   }
 
-  /** Is called after about each megabyte of answers. */
+  /** Called after roughly every megabyte of responses. */
   onTaken: (() => void) | undefined;
 
-  /**
-   * Ends everything, because the client or its node has ended. Calls under way fail, and later
-   * ones are refused.
-   */
+  /** Shuts down after the client or its node has stopped. Fails in-flight calls and rejects later ones. */
   end(make: (mayHaveApplied: boolean) => EngineError): void {
     if (this.#ended !== undefined) return;
     this.flush();
@@ -299,40 +289,31 @@ export class Calls extends CallSender {
     this.#pending = 0;
   }
 
-  /** Is called once in each flush. The message that it returns is sent after all others. */
+  /** Called once per flush. The message it returns is sent last. */
   onFlush: (() => ToNode | undefined) | undefined;
 
-  /**
-   * Makes sure that there is a flush at the end of the tick, even if only onFlush has something to
-   * send.
-   */
+  /** Schedules a flush at the end of the tick, even if only onFlush has something to send. */
   flushSoon(): void {
     this.#schedule();
   }
 
-  /**
-   * Is called at the beginning of each flush. It sends the batches that others have gathered in
-   * this tick (sendBatch).
-   */
+  /** Called at the start of each flush to send batches collected elsewhere during this tick (sendBatch). */
   gather: (() => void) | undefined;
 
-  /**
-   * Counts a caller that waits for a batch gathered elsewhere. Throws the error with which the
-   * caller's promise must reject.
-   */
+  /** Admits a caller whose batch is collected elsewhere. Throws if the call must be rejected. */
   admit(): void {
     this.#admit();
     this.#pending++;
     this.#schedule();
   }
 
-  /** Sends a batch from within gather(). `count` admitted callers wait for its one answer. */
+  /** Sends a batch from within gather(). `count` admitted callers await its single response. */
   sendBatch(batch: {
     readonly timeoutMs: number;
     readonly count: number;
     readonly isWrite: boolean;
     readonly message: (call: CallId) => ToNode;
-    /** Is called once. Each caller needs its own error (copyOf). */
+    /** Called once. Each caller needs its own error (copyOf). */
     readonly fail: (error: EngineError) => void;
     readonly succeed: (message: FromNode) => void;
   }): void {
@@ -366,8 +347,8 @@ export class Calls extends CallSender {
   }
 
   #post(message: ToNode): void {
-    // This keeps the order. What was packed earlier must leave earlier. A cancellation concerns
-    // no open batch, so it may overtake them. Otherwise each released lock would be an entry of its own.
+    // Seal the open batches first to preserve ordering. A cancellation never refers to an open
+    // batch, so it may overtake them; otherwise every lock release would become its own log entry.
     if (message.kind !== "cancel") {
       this.#closeWrites();
       this.#closeReads();
@@ -494,8 +475,8 @@ export class Calls extends CallSender {
         }
         forget(waiters);
         if (left.length === 0) return;
-        // The values are large. The node has sent as many as this thread has room for, and the
-        // others are asked for again.
+        // The values are large, so the node sent only as many as this thread has budget for.
+        // Request the rest again.
         this.#pending += left.length;
         this.#sendReads(left, leftOut ?? new Uint8Array(0), options);
         this.#schedule();
@@ -505,7 +486,7 @@ export class Calls extends CallSender {
     this.#outbox.push({ kind: "read", call, reads, count, revision: 0, consistency, minRevision, stalenessMsMax, timeoutMs });
   }
 
-  /** Adds a call for whose answer `count` callers wait. */
+  /** Registers a call whose response `count` callers await. */
   #addBatch(call: CallId, timeoutMs: number, count: number, handlers: Pick<Call, "isWrite" | "fail" | "succeed">): void {
     const { isWrite, fail, succeed } = handlers;
     if (this.#sweep === undefined) this.#armSweep();
@@ -522,7 +503,7 @@ export class Calls extends CallSender {
         try {
           succeed(message);
         } catch (error) {
-          // An answer that has come over the network may be anything.
+          // A response received over the network may be malformed.
           fail(notTaken(error, isWrite));
         }
       },
@@ -540,10 +521,7 @@ export class Calls extends CallSender {
     return call;
   }
 
-  /**
-   * Fails the calls to which the node has not answered in time. Its thread hangs then, and callers
-   * must not wait for that.
-   */
+  /** Fails overdue calls, so that callers do not wait on a hung node thread. */
   #giveUp(): void {
     this.#sweep = undefined;
     this.#livedMs += Math.min(this.#options.clock.now() - this.#sweptAt, 2 * SWEEP_MS);
@@ -573,25 +551,22 @@ function deliver(reader: ResultReader, waiter: WriteWaiter): void {
 }
 
 /**
- * Empties the list of a batch that is answered. After a burst of calls, V8 may put new batches into
- * its old generation. A dead batch there would keep all its answers alive until a full collection.
+ * Clears a completed batch's waiters. After a burst of calls, V8 may allocate new batches in the
+ * old generation, where a dead batch would retain all its results until a full GC.
  */
 function forget(waiters: unknown[]): void {
   waiters.length = 0;
 }
 
-/**
- * Returns a copy of an error. Each of several callers gets its own, because a caller may change
- * its stack.
- */
+/** Copies an error. Each caller gets its own, because its stack may be rewritten. */
 export function copyOf(error: EngineError): EngineError {
   const { code, message, details, mayHaveApplied, cause } = error;
   return new EngineError(code, message, details, cause === undefined ? { mayHaveApplied } : { mayHaveApplied, cause });
 }
 
 /**
- * Returns the error of a call whose answer could not be read, for example because there was no
- * memory for a copy. The other calls of the batch still get their answers.
+ * Creates the error for a response that could not be read, for example because a copy ran out of
+ * memory. The other calls in the batch still get their results.
  */
 function notTaken(cause: unknown, mayHaveApplied: boolean): EngineError {
   return new EngineError(

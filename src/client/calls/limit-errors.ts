@@ -1,4 +1,4 @@
-/** The errors of the limits of users and prefixes, and how such limits are shown. */
+/** Errors and status formatting for per-user and per-prefix limits. */
 import { isUtf8 } from "node:buffer";
 import { bytesOfMapKey } from "../../core/bytes.ts";
 import type { LimitExcess, LimitSubject } from "../../core/kv/refusals.ts";
@@ -8,10 +8,10 @@ import type { LimitStatus } from "../auth.ts";
 import type { Key } from "../kv.ts";
 import { describeKeys } from "./account-errors.ts";
 
-/** Nobody knows when a watch will end. */
+/** A guess, since there is no way to know when a watch will end. */
 const WATCH_RETRY_MS = 1_000;
 
-/** `of` is undefined if a session has repeated the refusal without its details. */
+/** `of` is undefined if a session replayed the rejection without its details. */
 export function limitError({
   code,
   used,
@@ -40,7 +40,7 @@ function describeSubject(of: LimitSubject | undefined): { readonly who: string; 
   return { who: `the prefix "${prefix}"`, named: { prefix } };
 }
 
-/** Returns the users first, and each kind sorted. A member of an earlier version tells no limits. */
+/** Returns users first, then prefixes, each sorted. Members running an older version report no limits. */
 export function limitStatusesOf(limits: readonly LimitInspection[] = []): readonly LimitStatus[] {
   const order = ({ of }: LimitInspection): string => ("user" in of ? `0${of.user}` : `1${of.prefix}`);
   return limits
@@ -52,7 +52,7 @@ export function limitStatusesOf(limits: readonly LimitInspection[] = []): readon
     }));
 }
 
-/** Returns the key as text if it is UTF-8. */
+/** Returns the key as a string if it is valid UTF-8. */
 export function shownKey(key: Uint8Array): Key {
   return isUtf8(key) ? Buffer.from(key).toString() : key;
 }

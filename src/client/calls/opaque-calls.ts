@@ -1,6 +1,6 @@
 /**
- * The commands and queries for users' state machines. They are gathered in each tick, as the
- * key-value calls are (calls.ts).
+ * Commands and queries for custom state machines, batched per event-loop tick like the key-value
+ * calls (calls.ts).
  */
 import { BATCH_BYTES_MAX, copyOf, type Calls } from "./calls.ts";
 import type { Freshness } from "./call-sender.ts";
@@ -14,9 +14,9 @@ import {
 } from "../../node/user-machine/opaque-commands.ts";
 import type { Bytes } from "../kv.ts";
 
-/** The promise of one call. */
+/** Settles one call. */
 export interface OpaqueWaiter {
-  /** `index` is that of the command's entry, and 0 for a query. The bytes belong to the caller. */
+  /** `index` is the command's log index, or 0 for a query. The caller owns the bytes. */
   take(answer: Bytes, index: number): void;
   reject(error: EngineError): void;
 }
@@ -25,12 +25,12 @@ interface Open {
   readonly batch: OpaqueBatch;
   readonly waiters: OpaqueWaiter[];
   readonly timeoutMs: number;
-  /** It is undefined for commands. */
+  /** Undefined for commands. */
   readonly consistency: Consistency | undefined;
   readonly stalenessMsMax?: number | undefined;
 }
 
-/** Each node has one. */
+/** One per node. */
 export class OpaqueCalls {
   readonly #calls: Calls;
   #commands: Open | undefined;
@@ -46,7 +46,7 @@ export class OpaqueCalls {
     };
   }
 
-  /** Copies the bytes at once. Throws the error with which the call must reject. */
+  /** Copies the bytes immediately. Throws if the call must be rejected. */
   propose(command: Uint8Array, timeoutMs: number, waiter: OpaqueWaiter): void {
     this.#calls.admit();
     let open = this.#commands;
@@ -59,7 +59,7 @@ export class OpaqueCalls {
     open.waiters.push(waiter);
   }
 
-  /** Does the same for a query. */
+  /** Like propose(), for a query. */
   read(query: Uint8Array, { consistency, stalenessMsMax, timeoutMs }: Freshness, waiter: OpaqueWaiter): void {
     this.#calls.admit();
     let open = this.#queries;
@@ -127,9 +127,7 @@ function refused(text: Uint8Array): EngineError {
   return new EngineError("INVALID_ARGUMENT", `query: ${reason}`, { argument: "query", reason });
 }
 
-/**
- * Returns the error for an answer that is too large. If it was a command, the command was applied.
- */
+/** Creates the error for an oversized response. For a command, it means the command was still applied. */
 function tooMuch(isWrite: boolean): EngineError {
   const max = OPAQUE_ANSWERS_BYTES_MAX;
   const message = `the answers of this batch exceed ${max} bytes${isWrite ? ": the command was applied, its answer is left out" : ""}`;

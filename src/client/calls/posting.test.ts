@@ -6,7 +6,7 @@ import { postOrFail } from "./posting.ts";
 const messages: readonly ToNode[] = [1, 2, 3].map((call) => ({ kind: "inspect", call, timeoutMs: 1 }));
 const callOf = (message: ToNode | FromNode | undefined): number => (message as { readonly call: number }).call;
 
-test("if a message cannot be copied for the node, only its own call fails", () => {
+test("a message that cannot be cloned for the node fails only its own call", () => {
   const posted: number[] = [];
   const failed: FromNode[] = [];
   const post = (sent: readonly ToNode[]): void => {
@@ -19,7 +19,7 @@ test("if a message cannot be copied for the node, only its own call fails", () =
   assert.ok(failed[0]?.kind === "failed" && failed[0].error.code === "INTERNAL" && !failed[0].error.mayHaveApplied);
 });
 
-test("an error that the node throws reaches the caller", () => {
+test("an error thrown by the node reaches the caller", () => {
   const post = (): void => {
     throw new Error("a bug");
   };

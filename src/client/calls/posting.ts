@@ -1,11 +1,11 @@
-/** Sends messages to the node, and fails the calls whose messages cannot be sent. */
+/** Posts messages to the node and fails the calls whose messages cannot be sent. */
 import { EngineError, toWire } from "../../errors.ts";
 import type { FromNode, NodePort, ToNode } from "../../node/context/boundary.ts";
 
 /**
- * Posts the messages. If there is no memory to copy them all, each is posted by itself. `receive`
- * then gets a failure for each call whose message still cannot be copied, as if the node had
- * refused it.
+ * Posts the messages, falling back to one at a time if there is not enough memory to clone them
+ * all. For each call whose message still cannot be cloned, `receive` gets a failure as if the node
+ * had rejected it.
  */
 export function postOrFail(
   port: Pick<NodePort, "post">,
@@ -15,8 +15,8 @@ export function postOrFail(
   try {
     port.post(messages);
   } catch (error) {
-    // Nothing was sent. Other errors are bugs of a node in this thread, which may have read the
-    // messages.
+    // A DataCloneError means nothing was sent. Any other error is a bug in a same-thread node,
+    // which may already have read the messages.
     if (!(error instanceof DOMException) || error.name !== "DataCloneError") throw error;
     if (messages.length > 1) {
       for (const message of messages) postOrFail(port, [message], receive);

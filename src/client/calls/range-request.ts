@@ -1,10 +1,10 @@
-/** Turns the options of a range into the request for the node. */
+/** Converts range options into a request for the node. */
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
 import type { KeyInterval } from "../../core/bytes.ts";
 import { checkChoice, checkFlag, checkNumber } from "../checks.ts";
 import type { RangeOptions } from "../kv.ts";
 
-/** Throws INVALID_ARGUMENT. The caller has checked `revision` already. */
+/** Throws INVALID_ARGUMENT. The caller must already have validated `revision`. */
 export function rangeRequest(interval: KeyInterval, options: RangeOptions, countOnly: boolean): RangeRequest {
   const { limit, order, sortBy, keysOnly, revision, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } =
     options;

@@ -1,4 +1,4 @@
-/** Makes the error that a caller gets when its command is refused, with the error's text. */
+/** Maps command rejections to the errors and messages that callers see. */
 import { userQuotaError } from "../../node/context/user-quota-error.ts";
 import { ANSWER_BYTES_MAX } from "../../core/kv/limits.ts";
 import { CommandError, type Refusal } from "../../core/kv/refusals.ts";
@@ -7,7 +7,7 @@ import { sessionError } from "./session-errors.ts";
 import { accountError, isAccountRefusal } from "./account-errors.ts";
 import { limitError } from "./limit-errors.ts";
 
-/** Returns the caller's error for an error that packing a command has thrown. */
+/** Translates an error thrown while packing a command. */
 export function packingError(error: unknown): unknown {
   return error instanceof CommandError ? refusalError(error.refusal) : error;
 }
@@ -22,7 +22,7 @@ export function answerTooLong(outcome: string, max: number, hasWritten = true): 
   return new EngineError("OVERLOADED", message, limits, { mayHaveApplied: hasWritten });
 }
 
-/** Returns the error of reads whose answers exceed together what one answer may hold. */
+/** Creates the error for reads whose combined results exceed the response size limit. */
 export function tooMuch(): EngineError {
   return new EngineError(
     "OVERLOADED",
@@ -36,8 +36,8 @@ export function tooMuch(): EngineError {
 }
 
 /**
- * Returns the caller's error for a refused command. The command has changed nothing. Only if its
- * session may have known the command before, this is not certain.
+ * Returns the error for a rejected command. The command changed nothing, unless its session may
+ * have seen it before, in which case the outcome is unknown.
  */
 export function refusalError(refusal: Refusal): EngineError {
   const { code, max, lease } = refusal;
@@ -134,7 +134,7 @@ export function refusalError(refusal: Refusal): EngineError {
   }
 }
 
-/** `compactRevision` is the first revision that can be read. */
+/** `compactRevision` is the oldest readable revision. */
 export function compacted(compactRevision: number): EngineError {
   return new EngineError("COMPACTED", `the revision is gone: history begins at ${compactRevision}`, { compactRevision });
 }

@@ -1,19 +1,20 @@
 /**
- * Reserves capacity for the calls that keep a cluster alive. They may exceed `pendingCallsMax`, each
- * rank by more than the one before. So a flood of one rank leaves room for all higher ranks: users who
- * renew leases without end cannot keep out the administrator who wants to stop them.
+ * Reserves capacity for the calls that keep a cluster alive. Each priority class may exceed
+ * `pendingCallsMax` by more than the one below it, so a flood in one class never starves a higher
+ * one: users spamming lease keep-alives cannot lock out the administrator trying to stop them.
  */
 import type { ToNode } from "../../node/context/boundary.ts";
 
 const RANK_CALLS = 1_024;
 
-/** How many calls may wait beyond `pendingCallsMax`. */
+/** Number of calls allowed beyond `pendingCallsMax`, by class. */
 export const RESERVE: Readonly<Record<"none" | "status" | "renewal" | "admin" | "gate", number>> = {
   none: 0,
   status: RANK_CALLS,
   renewal: 2 * RANK_CALLS,
   admin: 3 * RANK_CALLS,
-  // The gate bounds its own questions. Without them it would refuse all users after ten seconds.
+  // The auth cache limits its own requests. If they were blocked, it would reject all users after
+  // ten seconds.
   gate: Number.POSITIVE_INFINITY,
 };
 

@@ -1,4 +1,4 @@
-/** The errors of commands that were refused because of their session. */
+/** Errors for commands rejected because of their session. */
 import { ANSWER_BYTES_KEPT_MAX } from "../../core/kv/limits.ts";
 import { EngineError } from "../../errors.ts";
 

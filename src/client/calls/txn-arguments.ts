@@ -1,6 +1,6 @@
 /**
- * Checks a caller's transaction, and turns it into commands. The caller's objects are read only
- * once, so that a later change of them has no effect.
+ * Validates a caller's transaction and converts it to commands. The caller's objects are read only
+ * once, so mutating them later has no effect.
  */
 import { types } from "node:util";
 import { KEY_BYTES_MAX, TTL_MS_MAX, TXN_DEPTH_MAX } from "../../core/kv/limits.ts";
@@ -29,7 +29,7 @@ const RANGE_FIELDS = [
   "minCreateRevision",
   "maxCreateRevision",
 ];
-/** The fields of each operation. The key is the field that names the operation. */
+/** Allowed fields per operation, keyed by the field that names the operation. */
 const KNOWN_OPS: Readonly<Record<string, ReadonlySet<string>>> = {
   get: new Set(["get"]),
   range: new Set(["range", ...RANGE_FIELDS]),
@@ -64,7 +64,7 @@ function listOf(given: unknown, argument: string): readonly unknown[] {
   return given as unknown[];
 }
 
-/** An array with holes is refused. */
+/** Rejects sparse arrays. */
 function toOps(given: unknown, argument: string, depth: number): readonly TxnCommandOp[] {
   const list = listOf(given, argument);
   const ops: TxnCommandOp[] = [];
@@ -72,9 +72,7 @@ function toOps(given: unknown, argument: string, depth: number): readonly TxnCom
   return ops;
 }
 
-/**
- * Returns a copy of the key, because the original bytes are overwritten when the next key is read.
- */
+/** Like toKey(), but avoids its scratch buffer, which the next key would overwrite. */
 function toOwnKey(key: unknown): Uint8Array {
   if (typeof key === "string" && key.length > KEY_BYTES_MAX)
     throw invalidArgument("key", `a key has 1 to ${KEY_BYTES_MAX} bytes`);
@@ -97,7 +95,7 @@ function addCompare(given: unknown, into: TxnCompare[]): void {
     if (!COMPARED.has(field))
       throw invalidArgument("compare", `unknown option ${field}; known are key, range, ${[...COMPARED].join(", ")}`);
     const wanted = compare[field];
-    // A comparison that was left out by mistake would always hold.
+    // An accidentally omitted comparison would always succeed.
     if (wanted === undefined) throw invalidArgument(`compare.${field}`, "it is undefined: leave it out, or say what it must be");
     into.push(field === "exists" ? existence(where, wanted) : comparison(where, field as CompareTarget, wanted));
   }

@@ -1,6 +1,6 @@
 /**
- * Reads a certificate with its key and its authorities, from files or from PEM text. The parts are
- * checked together. So a file that is only half written is found here, and not by another member.
+ * Loads a certificate, its key and its CAs from files or PEM strings. The parts are validated
+ * together, so that a half-written file is caught here rather than by a peer.
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync, statSync } from "node:fs";
@@ -9,37 +9,35 @@ import { createSecureContext } from "node:tls";
 import { invalidArgument, messageOf } from "../../errors.ts";
 import { revocationsText, revokedSerials } from "./revocations.ts";
 
-/** The usages of RFC 5280, 4.2.1.12. A certificate that names none is good for both. */
+/** Extended key usages (RFC 5280, 4.2.1.12). A certificate that lists none is valid for both. */
 export type CertificatePurpose = "server" | "client";
 const USAGES: Readonly<Record<CertificatePurpose, string>> = { server: "1.3.6.1.5.5.7.3.1", client: "1.3.6.1.5.5.7.3.2" };
 const ANY_USAGE = "2.5.29.37.0";
 
-/** The sources of the parts. Each is a path or PEM text. */
+/** Where each part comes from: a path or PEM. */
 export interface CertificateSource {
-  /** The option that has the parts, such as "peer.tls". Errors name it. */
+  /** Name of the enclosing option, such as "peer.tls", for error messages. */
   readonly option: string;
   readonly cert: string | Uint8Array;
   readonly key: string | Uint8Array;
   readonly ca: string | Uint8Array | undefined;
   /**
-   * Lists of revoked certificates, as a path or PEM text. These certificates are not trusted,
-   * although `ca` has signed them.
+   * Certificate revocation lists (CRLs), as a path or PEM. Listed certificates are rejected even
+   * though `ca` signed them.
    */
   readonly crl?: string | Uint8Array | undefined;
-  /** Says that others must find the authority of the certificate in `ca`. Members need that. */
+  /** Whether the certificate must chain to `ca`, as is required for members. */
   readonly isOfOwnAuthority: boolean;
-  /**
-   * "server" if others connect to this process, and "client" if this process connects to others.
-   */
+  /** "server" for accepting connections, "client" for initiating them. */
   readonly uses: readonly CertificatePurpose[];
   /**
-   * The host at which others reach this process. The certificate must name it. If it is undefined,
-   * any name is accepted.
+   * The host that others connect to, which the certificate must cover. If undefined, any name is
+   * accepted.
    */
   readonly host: string | undefined;
 }
 
-/** The texts of the parts. */
+/** The PEM text of each part. */
 export interface CertificateTexts {
   readonly cert: string;
   readonly key: string;
@@ -47,31 +45,28 @@ export interface CertificateTexts {
   readonly crl?: string | undefined;
 }
 
-/** Parts that belong together, and what follows from them. Times are milliseconds since 1970. */
+/** A validated set of parts and its derived properties. Times are in milliseconds since the Unix epoch. */
 export interface Certificate extends CertificateTexts {
   readonly beginsAtMs: number;
-  /**
-   * The time at which the first certificate of the chain expires: the certificate itself, or an
-   * authority above it.
-   */
+  /** The earliest expiry in the chain, whether of the leaf or of a CA. */
   readonly expiresAtMs: number;
-  /** The reasons why others would refuse the certificate at any time. Normally there are none. */
+  /** Time-independent reasons why others would reject the certificate. Normally empty. */
   readonly refusals: readonly string[];
   /** The serial numbers of revoked certificates. */
   readonly revoked: ReadonlySet<string>;
 }
 
-/** Bundles of authorities are smaller than this. */
+/** Size limit, large enough for any CA bundle. */
 const FILE_BYTES_MAX = 4 << 20;
-/** Chains of certificates are shorter than this. */
+/** Maximum certificate chain length. */
 const CHAIN_MAX = 10;
 
-/** Reads and checks all parts. Throws INVALID_ARGUMENT, which names the wrong part. */
+/** Reads and validates all parts. Throws INVALID_ARGUMENT naming the invalid part. */
 export function readCertificate(source: CertificateSource): Certificate {
   return checkCertificate(readTexts(source), source);
 }
 
-/** Reads the parts without checking them. Throws INVALID_ARGUMENT. */
+/** Reads the parts without validating them. Throws INVALID_ARGUMENT. */
 export function readTexts({ option, cert, key, ca, crl }: CertificateSource): CertificateTexts {
   return {
     cert: readPem(cert, `${option}.cert`),
@@ -82,8 +77,8 @@ export function readTexts({ option, cert, key, ca, crl }: CertificateSource): Ce
 }
 
 /**
- * Throws INVALID_ARGUMENT for a text that is no certificate or no key, that is cut off, or that
- * does not belong to the others.
+ * Throws INVALID_ARGUMENT if a part is not a certificate or key, is truncated, or does not match
+ * the others.
  */
 export function checkCertificate(texts: CertificateTexts, source: CertificateSource): Certificate {
   const { option, host, isOfOwnAuthority, uses } = source;
@@ -91,7 +86,7 @@ export function checkCertificate(texts: CertificateTexts, source: CertificateSou
   const authorities = texts.ca === undefined ? [] : certificatesOf(texts.ca, `${option}.ca`);
   checkKey(leaf!, texts.key, option);
   try {
-    // The library that will use the parts also checks them.
+    // Also validate with the TLS library that will use the parts.
     createSecureContext({ cert: texts.cert, key: texts.key, ca: texts.ca });
   } catch (cause) {
     throw invalidArgument(option, messageOf(cause));
@@ -117,7 +112,7 @@ export function checkCertificate(texts: CertificateTexts, source: CertificateSou
   };
 }
 
-/** Returns the reasons why others refuse the certificate at this time. */
+/** Returns the reasons why others would reject the certificate at `wallMs`. */
 export function refusalsAt({ beginsAtMs, expiresAtMs, refusals }: Certificate, wallMs: number): readonly string[] {
   return [
     ...refusals,
@@ -126,12 +121,12 @@ export function refusalsAt({ beginsAtMs, expiresAtMs, refusals }: Certificate, w
   ];
 }
 
-/** Says whether a text is PEM, and not a path. */
+/** Returns whether a string is PEM rather than a path. */
 export function isPem(text: string): boolean {
   return text.includes("-----BEGIN");
 }
 
-/** Returns PEM text as it is, and otherwise the contents of the file. */
+/** Returns PEM unchanged, or reads the file at the given path. */
 export function readPem(source: string | Uint8Array, argument: string): string {
   if (typeof source !== "string" && !(source instanceof Uint8Array)) throw invalidArgument(argument, "it must be a path or PEM");
   const text = typeof source === "string" ? source : Buffer.from(source).toString("utf8");
@@ -146,9 +141,7 @@ export function readPem(source: string | Uint8Array, argument: string): string {
   }
 }
 
-/**
- * Returns all certificates of a text. There must be at least one. Text between them is ignored.
- */
+/** Parses all certificates in a PEM string, ignoring text between them. At least one is required. */
 export function certificatesOf(pem: string, argument: string): readonly X509Certificate[] {
   const blocks = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]*-----END [A-Z0-9 ]*CERTIFICATE-----/g) ?? [];
   const begun = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----/g)?.length ?? 0;
@@ -174,9 +167,8 @@ function checkKey(leaf: X509Certificate, key: string, option: string): void {
 }
 
 /**
- * Returns the certificate and the authorities above it, as far as they are known. While an
- * authority is renewed, several may have signed the same certificate. Then the one that is valid
- * longest is used.
+ * Returns the chain from the leaf up through the known CAs. During CA rotation several issuers may
+ * match, in which case the one that expires last is used.
  */
 function chainOf(leaf: X509Certificate, others: readonly X509Certificate[]): readonly X509Certificate[] {
   const chain = [leaf];

@@ -1,6 +1,6 @@
 /**
- * Tests a cluster of three whose certificates expire while it is written to. If the files are
- * renewed in time, nobody notices.
+ * Tests a three-member cluster whose certificates expire under write load. Renewing the files in
+ * time must cause no disruption.
  */
 import assert from "node:assert/strict";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -16,7 +16,7 @@ const LIFE_MS = 20_000;
 const NAMES: readonly string[] = ["n1", "n2", "n3"];
 
 test(
-  "members use renewed certificate files before the old ones expire, so no write fails and a restarted member can connect",
+  "members load renewed certificates before the old ones expire, so no write fails and a restarted member can connect",
   { timeout: 120_000 },
   async (context) => {
     const directory = mkdtempSync(path.join(tmpdir(), "d-engine-renewal-"));
@@ -25,7 +25,7 @@ test(
       key: authorityKey,
       cert: makeCertificate({ name: "ca", kind: "authority", hosts: [], lifeMs: 3_600_000 }, authorityKey),
     };
-    /** Writes one file after another, as a person copies them. */
+    /** Writes the files one at a time, as an operator would copy them. */
     const issue = async (name: string, lifeMs: number): Promise<void> => {
       const [key, clientKey] = [makeKey(), makeKey()];
       const cert = makeCertificate({ name, kind: "server", hosts: ["127.0.0.1"], lifeMs }, key, authority);
@@ -74,7 +74,7 @@ test(
     for (const name of NAMES) await issue(name, 3_600_000);
     await sleep(expireAtMs - Date.now() + 1000);
 
-    // Open links are not affected by new certificates. So one member has to restart.
+    // Established connections are unaffected by new certificates, so restart one member.
     const last = engines.findLastIndex((engine) => !engine.isLeader());
     await engines[last]!.close();
     engines[last] = await open(NAMES[last]!);

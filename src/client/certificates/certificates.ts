@@ -1,8 +1,8 @@
 /**
- * All certificates that an embedded engine shows, to other members and to the clients of its
- * servers. The thread that opened the engine watches their files. It reads them synchronously,
- * without libuv's thread pool. The node gets their state, so that every thread can ask for it. The
- * log gets a message if somebody must do something.
+ * Manages the certificates that an embedded engine presents to peers and to its servers' clients.
+ * The thread that opened the engine polls their files synchronously, bypassing libuv's thread pool.
+ * Their status is sent to the node so that any thread can query it, and anything that needs
+ * operator action is logged.
  */
 import { messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
@@ -10,9 +10,9 @@ import type { CertificateStatus, ToNode } from "../../node/context/boundary.ts";
 import { peerPortWarningOf, type PeerAdmission } from "./peer-port.ts";
 import { WatchedCertificate, type WatchedCertificateOptions } from "./watched-certificate.ts";
 
-/** The time between two looks at the files. */
+/** File polling interval. */
 const LOOK_MS = 5_000;
-/** If something has changed, the files are looked at again after this time. */
+/** Shorter polling interval used after a change is detected. */
 const SETTLE_MS = 1_000;
 
 export interface CertificatesOptions {
@@ -22,25 +22,22 @@ export interface CertificatesOptions {
   readonly log: (level: "info" | "warn" | "error", message: string, fields: Readonly<Record<string, string>>) => void;
 }
 
-/** One certificate of the engine. */
+/** Handle for one of the engine's certificates. */
 export interface CertificateUse {
-  /**
-   * Uses what is in the files now. If that is not possible, it throws INVALID_ARGUMENT, and the
-   * old certificate stays in use.
-   */
+  /** Reloads the files now. On failure, throws INVALID_ARGUMENT and keeps the old certificate. */
   reread(): void;
-  /** Stops watching the certificate, because nobody is shown it any more. */
+  /** Stops watching a certificate that is no longer in use. */
   end(): void;
 }
 
-/** Each engine has one. */
+/** One per engine. */
 export class Certificates {
   readonly #options: CertificatesOptions;
-  /** The certificates, each with the warning that was logged last. */
+  /** Maps each certificate to the last warning logged for it. */
   readonly #watched = new Map<WatchedCertificate, string | undefined>();
   #told = JSON.stringify({ certificates: [] });
   #isAuthEnabled = false;
-  /** The warning about the port for members, and the authorities for which it was found. */
+  /** The cached peer port warning and the CAs it was computed for. */
   #peerPort: { readonly authorities: string; readonly warning: string | undefined } | undefined;
   #timer: Timer | undefined;
 
@@ -62,8 +59,8 @@ export class Certificates {
   }
 
   /**
-   * Uses what is in all the files now. If that is not possible for one, the error is logged and
-   * the old certificate stays in use. Returns the number of certificates.
+   * Reloads all certificates now. If one fails, logs the error and keeps the old certificate.
+   * Returns the number of certificates.
    */
   reread(): number {
     for (const watched of this.#watched.keys()) {
@@ -77,7 +74,7 @@ export class Certificates {
     return this.#watched.size;
   }
 
-  /** While auth is on, the log and the status warn if the port for members lets users in. */
+  /** While auth is enabled, the log and the status warn if users could connect to the peer port. */
   setAuthEnabled(isEnabled: boolean): void {
     if (isEnabled === this.#isAuthEnabled) return;
     this.#isAuthEnabled = isEnabled;
@@ -85,7 +82,7 @@ export class Certificates {
     this.#tell();
   }
 
-  /** The engine is closing. The files are not watched any more. */
+  /** Stops watching the files when the engine closes. */
   end(): void {
     this.#watched.clear();
     this.#timer?.cancel();
@@ -114,7 +111,7 @@ export class Certificates {
     this.#options.log("info", "certificates were reread", { use, expires: new Date(expiresAtMs).toISOString() });
   }
 
-  /** Tells the node and the log what has changed. */
+  /** Reports any changes to the node and the log. */
   #tell(): void {
     const wallMs = this.#options.clock.wallNow();
     const certificates: CertificateStatus[] = [];
@@ -134,7 +131,7 @@ export class Certificates {
     this.#options.tell({ kind: "certificates", certificates, peerPortWarning });
   }
 
-  /** Returns the warning, and logs it if it is new. Authorities are compared only when they change. */
+  /** Returns the warning, logging it if it is new. The CAs are compared only when they change. */
   #checkPeerPort(): string | undefined {
     const textOf = (use: CertificateStatus["use"]): string =>
       [...this.#watched.keys()]

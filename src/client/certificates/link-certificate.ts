@@ -1,6 +1,6 @@
 /**
- * The certificates for links between members. This file turns the option `peer.tls` into what the
- * transport needs, when the engine is opened and at each renewal.
+ * Certificates for peer connections. Converts the `peer.tls` option into the transport's TLS
+ * configuration, at startup and on every renewal.
  */
 import { invalidArgument } from "../../errors.ts";
 import { certificateRules } from "../../host/certificate-rules.ts";
@@ -23,40 +23,37 @@ const KNOWN: ReadonlySet<string> = new Set([
 ]);
 const KNOWN_OF_CLIENT: ReadonlySet<string> = new Set(["cert", "key"]);
 
-/** The option `peer.tls`. */
+/** The `peer.tls` option. */
 export interface TlsOptions {
   /**
-   * Paths or PEM text. The engine looks at the files every 5 seconds, and uses new certificates
-   * without a stop.
+   * Paths or PEM. Files are polled every 5 seconds, and renewed certificates are reloaded without a
+   * restart.
    */
   readonly cert: string | Uint8Array;
   readonly key: string | Uint8Array;
   /**
-   * The authority that the others' certificates must have. The default is `cert` itself. Then all
-   * members share one certificate.
+   * The CA that must have signed the peers' certificates. Defaults to `cert` itself, in which case
+   * all members share one certificate.
    */
   readonly ca?: string | Uint8Array | undefined;
   /**
-   * The certificate that this member shows when it connects to another. The default is `cert` and
-   * `key`, which must then be good for servers and for clients. Give this option to all members or
-   * to none. With it, everybody who has a certificate for clients from `ca` can connect as a
-   * member, unless `certNames` or `certHosts` say who may.
+   * The client certificate that this member presents when it connects to a peer. Defaults to `cert`
+   * and `key`, which must then be valid for both server and client authentication. Set it on all
+   * members or none. When it is set, any holder of a client certificate from `ca` can connect as a
+   * member, unless `certNames` or `certHosts` restrict that.
    */
   readonly client?: { readonly cert: string | Uint8Array; readonly key: string | Uint8Array } | undefined;
   /**
-   * Lists of revoked certificates, as a path or PEM text. They are refused until the file is
-   * replaced.
+   * Certificate revocation lists (CRLs), as a path or PEM. Listed certificates are rejected until
+   * the file is replaced.
    */
   readonly crl?: string | Uint8Array | undefined;
   /**
-   * Another member's certificate must have one of these common names. By default any name is
-   * accepted. It has no effect with `rejectUnauthorized: false`, and is refused there.
+   * Allowed common names for peer certificates. By default any name is accepted. Rejected in
+   * combination with `rejectUnauthorized: false`, where it would have no effect.
    */
   readonly certNames?: readonly string[] | undefined;
-  /**
-   * Another member's certificate must name one of these hosts or IP addresses. By default any is
-   * accepted.
-   */
+  /** A peer's certificate must cover one of these hosts or IP addresses. By default any is accepted. */
   readonly certHosts?: readonly string[] | undefined;
   /**
    * Another member's certificate must have one of these URIs, such as the SPIFFE ID
@@ -70,22 +67,20 @@ export interface TlsOptions {
    * disables TLS. Beyond loopback it needs `insecure: true`. The default is false.
    */
   readonly optional?: boolean | undefined;
-  /** The name in the others' certificates, if it is not the host of their address. */
+  /** The name expected in peer certificates, if it differs from the host in their address. */
   readonly serverName?: string | undefined;
   /**
-   * With false, links are encrypted, but anybody who reaches the port can connect as a member. It
-   * needs `insecure: true`.
+   * If false, peer connections are encrypted but unauthenticated: anyone who can reach the port can
+   * connect as a member. Requires `insecure: true`.
    */
   readonly rejectUnauthorized?: boolean | undefined;
 }
 
-/** The option after it was checked and its files were read. It is plain data. */
+/** The validated option with its files loaded, as plain data. */
 export interface LinkCertificate {
   readonly source: CertificateSource;
   readonly current: Certificate;
-  /**
-   * The certificate that this member shows when it connects to another, if it is not the same one.
-   */
+  /** The certificate for outgoing peer connections, if it is a separate one. */
   readonly client: { readonly source: CertificateSource; readonly current: Certificate } | undefined;
   readonly serverName: string | undefined;
   readonly certNames: readonly string[] | undefined;
@@ -95,7 +90,7 @@ export interface LinkCertificate {
   readonly rejectUnauthorized: boolean;
 }
 
-/** `host` is the one at which other members reach this member. Throws INVALID_ARGUMENT. */
+/** `host` is the host at which peers reach this member. Throws INVALID_ARGUMENT. */
 export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertificate {
   checkOptions(tls, KNOWN, "peer.tls");
   const {
@@ -152,7 +147,7 @@ function readClient(
 ): LinkCertificate["client"] {
   checkOptions(client, KNOWN_OF_CLIENT, "peer.tls.client");
   const { cert, key } = client;
-  // This certificate is only for connecting to others, so it may name any host.
+  // Used only for outgoing connections, so it need not cover this host.
   const source: CertificateSource = {
     option: "peer.tls.client",
     cert,
@@ -165,10 +160,7 @@ function readClient(
   return { source, current: readCertificate(source) };
 }
 
-/**
- * Throws INVALID_ARGUMENT for anything but a list of names. An empty list would keep everybody
- * out.
- */
+/** Throws INVALID_ARGUMENT unless given a list of names. An empty list would lock out everyone. */
 export function checkCertNames(names: readonly string[] | undefined, argument: string): void {
   if (names === undefined) return;
   if (!Array.isArray(names) || names.length === 0 || !names.every((name) => typeof name === "string" && name !== ""))
@@ -186,7 +178,7 @@ export function checkCertUris(uris: readonly string[] | undefined, argument: str
     );
 }
 
-/** Returns the options for the transport. */
+/** Returns the TLS configuration for the transport. */
 export function linkTls({
   current,
   client,

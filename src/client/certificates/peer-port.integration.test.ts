@@ -1,4 +1,4 @@
-/** Tests the warning about the port for members. */
+/** Tests the warning about the peer port. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Engine, type PeerOptions } from "../../index.ts";
@@ -21,7 +21,7 @@ const CASES: readonly (readonly [string, Partial<PeerOptions>, string | undefine
 ];
 
 for (const [name, peer, clientAuthority, expected] of CASES) {
-  test(`While auth is on, a peer port with ${name} gets ${expected === undefined ? "no" : "a"} warning`, async () => {
+  test(`with auth enabled, a peer port with ${name} gets ${expected === undefined ? "no" : "a"} warning`, async () => {
     const logged: string[] = [];
     await using engine = await Engine.open({
       dataDir: "memory:",
@@ -45,7 +45,7 @@ for (const [name, peer, clientAuthority, expected] of CASES) {
   });
 }
 
-test("An authority below that of the members counts as theirs", () => {
+test("an intermediate of the peer CA counts as the peer CA", () => {
   const clients = OTHER.cert + certificateFor("below", "authority", ONE).cert;
   assert.match(peerPortWarningOf("authority", { members: ONE.cert, clients })!, /authority of clients/);
 });

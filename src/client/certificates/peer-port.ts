@@ -1,18 +1,21 @@
 /**
- * Tells whether users could go round their rights at the port for members. Whoever is let in there
- * can rewrite the log, and so stands above all rights.
+ * Detects whether users could bypass RBAC through the peer port. Anyone admitted there can rewrite
+ * the log, regardless of permissions.
  */
 import type { X509Certificate } from "node:crypto";
 import { certificatesOf } from "./certificate.ts";
 
 /**
- * Says who is let in at the port for members. "anybody" has no check. "authority" is everybody
- * with a certificate of the members' authority. "members" is only those with an allowed name or
- * with the join key, and also stands for a node without such a port.
+ * Who is admitted on the peer port:
+ *
+ *   - "anybody": there is no check.
+ *   - "authority": any holder of a certificate from the peer CA.
+ *   - "members": only holders of an allowed name or the join key. Also used for a node without a
+ *     peer port.
  */
 export type PeerAdmission = "anybody" | "authority" | "members";
 
-/** The authorities whose certificates are accepted from members and from clients, as PEM. */
+/** The CAs trusted for peers and for clients, as PEM. */
 export interface AcceptedAuthorities {
   readonly members: string;
   readonly clients: string;
@@ -20,7 +23,7 @@ export interface AcceptedAuthorities {
 
 const ABOVE = "whoever gets in there stands above all rights";
 
-/** Returns the warning for the time in which auth is on, or undefined if the port is safe. */
+/** Returns the warning to show while auth is enabled, or undefined if the port is safe. */
 export function peerPortWarningOf(admission: PeerAdmission, authorities: AcceptedAuthorities): string | undefined {
   if (admission === "anybody")
     return `auth is on, but the peer port checks no certificates, and ${ABOVE}. Give the members certificates or a join key`;
@@ -32,7 +35,7 @@ export function peerPortWarningOf(admission: PeerAdmission, authorities: Accepte
   return undefined;
 }
 
-/** Tells whether the two sides share an authority, or whether one side's has signed the other's. */
+/** Returns whether the two sides share a CA, or one side's CA signed the other's. */
 function areRelated(authorities: AcceptedAuthorities): boolean {
   const members = certificatesIn(authorities.members);
   return certificatesIn(authorities.clients).some((client) =>
@@ -44,7 +47,7 @@ function hasSigned(authority: X509Certificate, other: X509Certificate): boolean 
   return other.checkIssued(authority) && other.verify(authority.publicKey);
 }
 
-/** The texts were checked when they were read. */
+/** The PEM was validated when it was read. */
 function certificatesIn(text: string): readonly X509Certificate[] {
   return text === "" ? [] : certificatesOf(text, "ca");
 }

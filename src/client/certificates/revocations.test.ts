@@ -15,7 +15,7 @@ function certificate(issuer: KeyPair): string {
   return makeCertificate({ name: "a", kind: "client", hosts: [], lifeMs: 3_600_000 }, makeKey(), issuer);
 }
 
-test("a file may have several lists of revoked certificates, in PEM or DER, and all of them count", () => {
+test("a file can contain several CRLs, in PEM or DER, and all of them apply", () => {
   const ca = authority();
   const certificates = Array.from({ length: 8 }, () => certificate(ca));
   const [long, short, empty] = [certificates.slice(1), certificates.slice(0, 1), []].map((each) =>
@@ -27,7 +27,7 @@ test("a file may have several lists of revoked certificates, in PEM or DER, and 
   assert.deepEqual([...revokedSerials(empty!, ca.cert, "crl")], []);
 });
 
-test("a file that is cut off, or that has no list of revoked certificates, is refused with INVALID_ARGUMENT", () => {
+test("a file that is truncated or has no CRL is rejected with INVALID_ARGUMENT", () => {
   const ca = authority();
   const der = revocationList([certificate(ca)], ca);
   const text = revocationsText(der);

@@ -1,4 +1,4 @@
-/** Tests the renewal of certificates with real files, at times that the test chooses. */
+/** Tests certificate renewal with real files and a test-controlled clock. */
 import assert from "node:assert/strict";
 import { mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -21,7 +21,7 @@ function member(issuer: KeyPair, lifeMs: number = 100 * DAY_MS, host = "db-1.tes
   return { key, cert: makeCertificate({ name: "db-1", kind: "server", hosts: [host], lifeMs }, key, issuer) };
 }
 
-/** The files of one member, and the certificate that is in use. */
+/** One member's files and its active certificate. */
 class Files {
   readonly source: CertificateSource;
   readonly renewed: Certificate[] = [];
@@ -59,14 +59,14 @@ class Files {
     rmSync(path.join(this.#directory, `${name}.pem`));
   }
 
-  /** Looks at the files until nothing changes any more, as the timer does. */
+  /** Polls the files, as the timer does, until they stop changing. */
   settle(wallMs: number = Date.now()): string | undefined {
     while (this.watched.look(wallMs) !== "same");
     return this.watched.status(wallMs).warning;
   }
 }
 
-test("new certificate files are used when two looks in a row have found the same contents", (context) => {
+test("new certificate files are loaded once two consecutive polls see the same contents", (context) => {
   const ca = authority("ca");
   const files = new Files(context, member(ca), ca.cert);
   assert.equal(files.watched.look(Date.now()), "same");
@@ -84,7 +84,7 @@ test("new certificate files are used when two looks in a row have found the same
   assert.equal(files.settle(), undefined);
 });
 
-test("while new certificate files are broken or incomplete, the old certificate stays in use and the status says why", (context) => {
+test("while new certificate files are corrupt or incomplete, the old certificate stays active and the status says why", (context) => {
   const ca = authority("ca");
   const first = member(ca);
   const next = member(ca);
@@ -120,7 +120,7 @@ test("while new certificate files are broken or incomplete, the old certificate 
   assert.deepEqual(files.renewed.length, 1);
 });
 
-test("a certificate that others would refuse does not replace one that they accept", (context) => {
+test("a certificate that peers would reject does not replace one that they accept", (context) => {
   const [ca, other] = [authority("ca"), authority("other")];
   const strangers: readonly (readonly [next: KeyPair, reason: RegExp])[] = [
     [member(other), /no authority in peer\.tls\.ca has signed it/],
@@ -133,14 +133,14 @@ test("a certificate that others would refuse does not replace one that they acce
     assert.match(files.settle() ?? "", reason);
     assert.deepEqual(files.renewed, []);
   }
-  // A certificate that has expired can be replaced by any other.
+  // Any certificate may replace an expired one.
   const files = new Files(context, member(ca, 1000), ca.cert);
   files.write(member(ca, 2000));
   files.settle(Date.now() + DAY_MS);
   assert.equal(files.renewed.length, 1);
 });
 
-test("a certificate authority can be replaced in three steps, and the files of one step may arrive in any order", (context) => {
+test("a CA can be rotated in three steps, with each step's files arriving in any order", (context) => {
   const [before, after] = [authority("before"), authority("after")];
   const files = new Files(context, member(before), before.cert);
   files.write({ ca: before.cert + after.cert });
@@ -154,7 +154,7 @@ test("a certificate authority can be replaced in three steps, and the files of o
   assert.deepEqual(files.renewed.at(-1)?.ca, after.cert);
 });
 
-test("warnings begin three weeks before a certificate or its authority expires, or in the last quarter of a short life", (context) => {
+test("warnings start three weeks before a certificate or its CA expires, or in the last quarter of a short lifetime", (context) => {
   const ca = authority("ca");
   const now = Date.now();
   const year = new Files(context, member(ca, 365 * DAY_MS), ca.cert).watched;
@@ -169,7 +169,7 @@ test("warnings begin three weeks before a certificate or its authority expires, 
   assert.match(long.status(now + 990.5 * DAY_MS).warning ?? "", /^it expires in 9 days$/);
 });
 
-test("new certificate files are used if a link to their directory is replaced, as Kubernetes does with secrets", (context) => {
+test("certificates are reloaded when a directory symlink is swapped, as Kubernetes does with secrets", (context) => {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-certificates-"));
   context.after(() => rmSync(directory, { recursive: true, force: true }));
   const ca = authority("ca");

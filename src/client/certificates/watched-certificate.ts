@@ -1,10 +1,10 @@
 /**
- * Watches the files of a certificate that is in use. New files are used when they are complete.
- * Until then the old certificate stays in use, and also if others would refuse the new one. The
- * status then says why.
+ * Watches the files of an active certificate and reloads them once they are complete. The old
+ * certificate stays in use until then, or if others would reject the new one, and the status
+ * reports why.
  *
- * A renewal replaces several files, one after another, and nobody says when it is finished. So two
- * looks in a row must find the same files, and the parts must fit together.
+ * A renewal replaces several files one at a time with no completion signal, so two consecutive
+ * polls must see the same contents and the parts must match.
  */
 import { statSync } from "node:fs";
 import { invalidArgument, messageOf } from "../../errors.ts";
@@ -22,8 +22,8 @@ import {
 const HOUR_MS = 3_600_000;
 const DAY_MS: number = 24 * HOUR_MS;
 /**
- * Warnings begin three weeks before the certificate expires. If it lives for less than twelve
- * weeks, they begin in its last quarter.
+ * Warnings start three weeks before expiry, or in the last quarter of a lifetime shorter than
+ * twelve weeks.
  */
 const WARNING_MS: number = 21 * DAY_MS;
 const WARNING_SHARE = 0.25;
@@ -31,22 +31,22 @@ const WARNING_SHARE = 0.25;
 export interface WatchedCertificateOptions {
   readonly use: CertificateStatus["use"];
   readonly source: CertificateSource;
-  /** The certificate that was read from the source, and is in use. */
+  /** The certificate currently in use, as read from `source`. */
   readonly current: Certificate;
-  /** Shows the new certificate to all new connections. Open connections stay as they are. */
+  /** Switches new connections to the new certificate. Open connections are unaffected. */
   readonly onRenewed: (certificate: Certificate) => void;
 }
 
 /**
- * One certificate for one use. It has no timer. Its caller tells it the time, in milliseconds of
- * the wall clock.
+ * One certificate for one purpose. It has no timer; the caller passes in the wall-clock time in
+ * milliseconds.
  */
 export class WatchedCertificate {
   readonly #options: WatchedCertificateOptions;
   #current: Certificate;
-  /** The text that the last look found, if it is not the one in use. */
+  /** The contents seen by the last poll, if they differ from those in use. */
   #found: string | undefined;
-  /** The reason why that text is not used. */
+  /** Why those contents were not loaded. */
   #problem: string | undefined;
 
   constructor(options: WatchedCertificateOptions) {
@@ -58,14 +58,12 @@ export class WatchedCertificate {
     return this.#options.use;
   }
 
-  /** The authorities whose certificates are accepted from others, as PEM. */
+  /** The trusted CAs, as PEM. */
   get authorities(): string {
     return this.#current.ca ?? "";
   }
 
-  /**
-   * Looks at the files. Returns "changed" if they have changed. Then the next look may use them.
-   */
+  /** Polls the files. Returns "changed" if they changed, in which case the next poll may load them. */
   look(wallMs: number): "same" | "changed" | "renewed" {
     let texts: CertificateTexts | undefined;
     let found: string;
@@ -97,10 +95,7 @@ export class WatchedCertificate {
     }
   }
 
-  /**
-   * Uses what is in the files now. If that is not possible, it throws INVALID_ARGUMENT, and the
-   * old certificate stays in use.
-   */
+  /** Reloads the files now. On failure, throws INVALID_ARGUMENT and keeps the old certificate. */
   reread(wallMs: number): void {
     this.#take(this.#read(), wallMs);
   }
@@ -111,8 +106,8 @@ export class WatchedCertificate {
   }
 
   /**
-   * Returns a warning. Its text changes only when there is something new to report, which is at
-   * most once a day for a long time.
+   * Returns the current warning. Its text changes only when there is news, which is at most daily
+   * until shortly before expiry.
    */
   #warning(wallMs: number): string | undefined {
     const { beginsAtMs, expiresAtMs } = this.#current;
@@ -141,22 +136,22 @@ export class WatchedCertificate {
   }
 }
 
-/** Says whether the source can be read again. PEM text does not change. */
+/** Returns whether the source can be reloaded. Inline PEM never changes. */
 function isOfFiles({ cert, key, ca, crl }: CertificateSource): boolean {
   const paths = [cert, key, ca, crl].filter((part) => typeof part === "string").filter((part) => !isPem(part));
   return paths.length > 0 && !paths.some(isStream);
 }
 
 /**
- * Tells whether the path is a pipe, a socket or a device. What was read from those is gone.
- * Reading it again would block this thread for ever.
+ * Returns whether the path is a pipe, socket or device. These can be read only once, and reading
+ * again would block this thread forever.
  */
 function isStream(path: string): boolean {
   try {
     const found = statSync(path);
     return found.isFIFO() || found.isSocket() || found.isCharacterDevice();
   } catch {
-    return false; // Reading the file reports the reason.
+    return false; // Reading the file will report the error.
   }
 }
 

@@ -1,4 +1,4 @@
-/** The calls on the whole cluster. */
+/** Implements the Cluster interface: leadership and membership calls. */
 import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import { invalidArgument } from "../../errors.ts";
 import { areDialable } from "../../host/address.ts";
@@ -12,14 +12,14 @@ import type { ClusterChange, MemberChange } from "../../core/raft/membership.ts"
 
 const KNOWN_NEW: ReadonlySet<string> = new Set(["peerAddress", "role"]);
 
-/** Each engine has one. */
+/** One per engine. */
 export class ClusterCalls implements Cluster {
   readonly #context: SenderContext;
 
   readonly #members: () => Members;
   readonly #random: Random;
 
-  /** `members` returns what the node has told last. */
+  /** `members` returns the membership last reported by the node. */
   constructor(context: SenderContext, members: () => Members, random: Random) {
     this.#context = context;
     this.#members = members;
@@ -31,8 +31,8 @@ export class ClusterCalls implements Cluster {
     if (to !== undefined) checkId(to, "to");
     const { signal } = options;
     const { call, reply } = this.#context.calls.moveLeader(to, this.#context.timeout(options.timeoutMs, signal));
-    // When the message has left, another member may take over even if nobody waits for it any
-    // more. So an abort has `mayHaveApplied`.
+    // Once the request is sent, the transfer may happen even if the caller stops waiting, so an
+    // abort sets `mayHaveApplied`.
     await this.#context.cancellable(signal, call, reply, true);
   }
 
@@ -45,7 +45,7 @@ export class ClusterCalls implements Cluster {
     const id = randomId(this.#random);
     const added: Member = { id, name: "", peerAddress, clientAddresses: [], role: "learner", promotable: role === "voter" };
     const { members } = await this.#change({ what: "add", id, peerAddress, promotable: added.promotable }, options);
-    // The same call may have added it before, under another id.
+    // An earlier attempt may have added it under a different ID.
     return members.find((other) => other.id === id) ?? members.find((other) => other.peerAddress === peerAddress) ?? added;
   }
 

@@ -1,6 +1,6 @@
 /**
- * A value that changes, and its followers. Each follower sees the present value first, and then
- * the latest one. It may miss values in between.
+ * An observable value. Each subscriber sees the current value first and then the latest one,
+ * possibly skipping intermediate values.
  */
 import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
 
@@ -24,7 +24,7 @@ export class LatestValue<T> {
     this.#wake();
   }
 
-  /** Sets the value for those who ask later. Present followers are not told. */
+  /** Updates the value without notifying current subscribers. */
   correct(value: T): void {
     this.#value = value;
   }
@@ -40,7 +40,7 @@ export class LatestValue<T> {
     for (const wake of waiting) wake();
   }
 
-  /** Ends without an error when the value ends or the signal aborts. */
+  /** Finishes without an error on end() or when the signal aborts. */
   follow(signal: AbortSignal | undefined): AsyncIterableIterator<T> {
     let seen = -1;
     let done = false;

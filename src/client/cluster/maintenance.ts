@@ -1,4 +1,4 @@
-/** The calls for operators, on the data and the node of an embedded engine. */
+/** Implements maintenance operations on an embedded engine's data and node. */
 import type { NodeInspection, NodeStatus } from "../../node/context/boundary.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { VERSION } from "../../version.ts";
@@ -18,7 +18,7 @@ const CURES: Readonly<Record<string, string>> = {
   [CORRUPT_ALARM]: "repair the member (cluster.repair), and it clears itself",
 };
 
-/** Each engine has one. */
+/** One per engine. */
 export class LocalMaintenance implements Maintenance {
   readonly #context: SenderContext;
   readonly #status: EngineStatus;
@@ -32,7 +32,10 @@ export class LocalMaintenance implements Maintenance {
     return this.readStatus(options, "all");
   }
 
-  /** Without `limitsOf`, the status has no limits. A thousand of them are too costly for etcd's Status. */
+  /**
+   * Limits are omitted unless `limitsOf` is given, because a thousand of them are too expensive for
+   * etcd's Status.
+   */
   async readStatus(options: CallOptions, limitsOf?: "all"): Promise<Status> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal } = options;

@@ -1,4 +1,4 @@
-/** Tests how members join, are promoted and are removed, with real links and disks. */
+/** Tests joining, promoting and removing members, with real connections and disks. */
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
@@ -45,7 +45,7 @@ const roles = async (engine: Engine): Promise<string> =>
     .toSorted()
     .join(" ");
 
-test("one node grows to three while it is written to, and goes on without the first", async (context) => {
+test("one node grows to three under write load, and the cluster continues without the first", async (context) => {
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const first = await open(context, p1);
   await first.waitReady();
@@ -74,7 +74,7 @@ test("one node grows to three while it is written to, and goes on without the fi
   assert.equal((await second.get("after"))?.text(), "removal");
 });
 
-test("a founder opens with a list that has grown with its cluster, but not with a list of strangers", async (context) => {
+test("an initial member opens with a bootstrap list that grew with its cluster, but not with an unrelated one", async (context) => {
   const ports = await freePorts(2);
   const [a, b] = ports.map((port) => `127.0.0.1:${port}`) as [string, string];
   const own = { name: "a", dataDir: path.join(root, "grown") };
@@ -86,7 +86,7 @@ test("a founder opens with a list that has grown with its cluster, but not with 
   assert.equal((await again.get("k"))?.text(), "v");
 });
 
-test("a node that has not joined yet must still say whom to ask when it opens again", async (context) => {
+test("a node that has not joined yet still needs join addresses when it reopens", async (context) => {
   const [port] = (await freePorts(1)) as [number];
   const options = { dataDir: path.join(root, "alone"), name: "alone", peer: { listen: `127.0.0.1:${port}` } };
   const engine = await Engine.open({ ...options, join: ["127.0.0.1:1"] });
@@ -98,7 +98,7 @@ test("a node that has not joined yet must still say whom to ask when it opens ag
   assert.equal(again.state.kind, "starting");
 });
 
-test("a learner serves reads, writes, watches and leases through the leader, and stays a learner if it wants", async (context) => {
+test("a learner serves reads, writes, watches and leases through the leader, and can opt to stay a learner", async (context) => {
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const first = await open(context, p1);
   await first.waitReady();
@@ -125,7 +125,7 @@ test("a learner serves reads, writes, watches and leases through the leader, and
   assert.equal(await roles(first), "learner learner voter");
 });
 
-test("what could cost the cluster its majority is refused, and nothing is changed", async (context) => {
+test("a change that risks quorum loss is rejected and has no effect", async (context) => {
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const addresses = { a: `127.0.0.1:${p1}`, b: `127.0.0.1:${p2}`, c: `127.0.0.1:${p3}` };
   const [a, b, c] = (await Promise.all(
@@ -151,7 +151,7 @@ test("what could cost the cluster its majority is refused, and nothing is change
   assert.equal(await roles(b), "voter voter");
   await until(async () => (await a.maintenance.status()).linkProblems.length === 0);
 
-  // The other one is the reason why there is no majority, and every error names it.
+  // The other member is the cause of the quorum loss, and every error names it.
   const records: string[] = [];
   await a.close();
   await b.close();
@@ -175,7 +175,7 @@ test("what could cost the cluster its majority is refused, and nothing is change
   await until(() => records.includes("there is no connection to another member nobody listens there (ECONNREFUSED)"));
 });
 
-test("a caller at the address for members that TLS refuses is in the log, but not each time", async (context) => {
+test("TLS failures on the peer port are logged, but not every time", async (context) => {
   const [port] = (await freePorts(1)) as [number];
   const records: LogRecord[] = [];
   const log = (record: LogRecord): void => void (record.message.startsWith("rejected connection") && records.push(record));
@@ -193,7 +193,7 @@ test("a caller at the address for members that TLS refuses is in the log, but no
   );
 });
 
-test("a node whose name is taken does not join, and says why", async (context) => {
+test("a node whose name is taken fails to join and reports why", async (context) => {
   const [p1, p2] = (await freePorts(2)) as [number, number];
   const first = await open(context, p1, { name: "same" });
   await first.waitReady();
@@ -208,7 +208,7 @@ test("a node whose name is taken does not join, and says why", async (context) =
   await assert.rejects(Engine.open({ dataDir: "memory:", join: ["127.0.0.1:1"] }), { code: "INVALID_ARGUMENT" });
 });
 
-test("a new node can join from the address of a member that is gone", async (context) => {
+test("a new node can join from the address of a dead member", async (context) => {
   const [p1, p2] = (await freePorts(2)) as [number, number];
   const first = await open(context, p1);
   const join = [`127.0.0.1:${p1}`];
@@ -225,7 +225,7 @@ test("a new node can join from the address of a member that is gone", async (con
   );
 });
 
-test("members whose disks are lost one after the other come back by themselves, and nothing is lost", async (context) => {
+test("members that lose their disks one after another rejoin automatically with no data loss", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];
   const bootstrap = Object.fromEntries(names.map((name, at) => [name, `127.0.0.1:${ports[at]}`]));
@@ -248,7 +248,7 @@ test("members whose disks are lost one after the other come back by themselves, 
   );
 });
 
-test("a member whose disk is lost comes back although half of the founding list is gone", async (context) => {
+test("a member that lost its disk rejoins even if half of the bootstrap list is gone", async (context) => {
   const names = ["a", "b", "c", "d"];
   const ports = await freePorts(names.length);
   const bootstrap = Object.fromEntries(names.map((name, at) => [name, `127.0.0.1:${ports[at]}`]));
@@ -264,7 +264,7 @@ test("a member whose disk is lost comes back although half of the founding list 
   assert.equal((await back.get("k"))?.text(), "v");
 });
 
-test("a learner takes the place of a voter in one step, and a member leaves when it is closed", async (context) => {
+test("a learner replaces a voter in one step, and a member can leave on close", async (context) => {
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const first = await open(context, p1);
   await first.waitReady();
@@ -281,12 +281,12 @@ test("a learner takes the place of a voter in one step, and a member leaves when
   await until(() => first.state.kind === "removed");
   await third.close({ leave: true });
   assert.equal(await roles(second), "voter");
-  // The only voter cannot leave. It closes all the same.
+  // The only voter cannot leave, but it still closes.
   await second.close({ leave: true });
   assert.equal(second.state.kind, "closed");
 });
 
-test("a member that was added is the first node that joins from its address, and votes as soon as it can", async (context) => {
+test("an added member is claimed by the first node to join from its address, and is promoted as soon as possible", async (context) => {
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const first = await open(context, p1);
   await first.waitReady();
@@ -304,7 +304,7 @@ test("a member that was added is the first node that joins from its address, and
   await assert.rejects(first.cluster.add({ peerAddress: "nowhere" }), { code: "INVALID_ARGUMENT" });
   await first.put("k", "v");
 
-  // Both are at one of its places. Only one gets to be the member.
+  // Each node is at one of the member's addresses, but only one becomes the member.
   const join = [`127.0.0.1:${p1}`];
   const twins = await Promise.all([p2, p3].map((port) => open(context, port, { join })));
   await until(async () => (await roles(first)) === "voter voter");
@@ -320,7 +320,7 @@ test("a member that was added is the first node that joins from its address, and
   assert.equal(await roles(first), "voter voter");
 });
 
-test("a member that moves tells the others, and an operator can change an address too", async (context) => {
+test("a member that moves announces its new address, and an operator can also update it", async (context) => {
   const ports = (await freePorts(5)) as [number, number, number, number, number];
   const names = ["a", "b", "c"];
   const bootstrap = Object.fromEntries(names.map((name, at) => [name, `127.0.0.1:${ports[at]}`]));
@@ -331,7 +331,7 @@ test("a member that moves tells the others, and an operator can change an addres
   await Promise.all([a, b, c].map((engine) => engine.waitReady()));
   const addressOf = async (name: string): Promise<string> =>
     (await a.members()).members.find((member) => member.name === name)!.peerAddress;
-  // Two of three move. Only the one that stays can be found by its recorded address.
+  // Two of the three move, so only the third is reachable at its recorded address.
   await Promise.all([b.close(), c.close()]);
   const [b2, c2] = await Promise.all([openOne(1, ports[3]), openOne(2, ports[4])]);
   await Promise.all([b2, c2].map((engine) => engine.waitReady({ timeoutMs: 20_000 })));
@@ -344,7 +344,7 @@ test("a member that moves tells the others, and an operator can change an addres
     details: { reason: `there is a member c at 127.0.0.1:${ports[4]}` },
   });
   await assert.rejects(a.cluster.updateAddress(b.memberId, "nowhere"), { code: "INVALID_ARGUMENT" });
-  // The member has not moved there yet. Until it does, the others go on reaching it.
+  // The member has not moved there yet, and must remain reachable until it does.
   const next = `127.0.0.1:${ports[1]}`;
   const { members } = await c2.cluster.updateAddress(b.memberId, next);
   assert.equal(members.find(({ id }) => id === b.memberId)?.peerAddress, next);
@@ -361,7 +361,7 @@ test("a member that moves tells the others, and an operator can change an addres
   );
 });
 
-test("members that have all moved at once find each other if they are told one new address", async (context) => {
+test("members that all move simultaneously find each other given one new address", async (context) => {
   const ports = (await freePorts(6)) as [number, number, number, number, number, number];
   const names = ["a", "b", "c"];
   const addressOf = (at: number): string => `127.0.0.1:${ports[at]}`;
@@ -381,7 +381,7 @@ test("members that have all moved at once find each other if they are told one n
   });
 });
 
-test("members that take over the addresses of each other are found again", async (context) => {
+test("members that swap addresses find each other again", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];
   const addressOf = (at: number): string => `127.0.0.1:${ports[at]}`;
@@ -403,7 +403,7 @@ test("members that take over the addresses of each other are found again", async
   });
 });
 
-test("two nodes that join at once under one name do not both become members", async (context) => {
+test("two nodes that join concurrently under one name do not both become members", async (context) => {
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const first = await open(context, p1);
   await first.waitReady();
@@ -414,7 +414,7 @@ test("two nodes that join at once under one name do not both become members", as
   assert.equal(members.filter(({ name }) => name === "twin").length, 1);
 });
 
-test("a member that was removed comes back with its old directory, and its files are kept", async (context) => {
+test("a removed member rejoins with its old directory, and its files are kept", async (context) => {
   const ports = (await freePorts(3)) as [number, number, number];
   const names = ["a", "b", "c"];
   const bootstrap = Object.fromEntries(names.map((name, at) => [name, `127.0.0.1:${ports[at]}`]));
@@ -424,7 +424,7 @@ test("a member that was removed comes back with its old directory, and its files
   const [a, b, c] = (await Promise.all(names.map((_, at) => openOne(at, { bootstrap })))) as [Engine, Engine, Engine];
   await Promise.all([a, b, c].map((engine) => engine.waitReady()));
   await a.put("k", "v");
-  // The member hears only afterwards that it was removed.
+  // The member learns of its removal only afterward.
   await c.close();
   await until(async () => (await a.cluster.remove(c.memberId).catch(() => undefined)) !== undefined);
   const old = await openOne(2, { ifWiped: "replace" });
@@ -433,7 +433,7 @@ test("a member that was removed comes back with its old directory, and its files
   const still = await openOne(2, {});
   await until(() => still.state.kind === "removed");
   await still.close();
-  // It knows whom to ask.
+  // It already knows which members to contact.
   const back = await openOne(2, { ifWiped: "replace" });
   await back.waitReady({ timeoutMs: 20_000 });
   assert.notEqual(back.memberId, c.memberId);
@@ -448,7 +448,7 @@ const outside = Object.values(networkInterfaces())
   .flat()
   .find((each) => each?.family === "IPv4" && !each.internal)?.address;
 
-test("what others can guess is no join key, even beside a good one", async (context) => {
+test("a guessable join key is rejected, even alongside a strong one", async (context) => {
   for (const text of [
     "# This is the join key of our cluster.",
     "#".repeat(40),
@@ -460,7 +460,7 @@ test("what others can guess is no join key, even beside a good one", async (cont
   }
 });
 
-test("beyond loopback a node joins with the join key, and not without it", async (context) => {
+test("joining from outside loopback requires the join key", async (context) => {
   if (outside === undefined) return context.skip("this machine has no address beside loopback");
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const joinKey = randomUUID();

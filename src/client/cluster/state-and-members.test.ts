@@ -1,4 +1,4 @@
-/** These tests show what the log says about leaders. */
+/** Tests log messages about leadership. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { NodeStatus } from "../../node/context/boundary.ts";
@@ -11,7 +11,10 @@ const members = { members: [], leader: undefined, index: 1, featureLevel: 1 };
 const statusOf = (kind: string, term: number, leader?: string): NodeStatus =>
   ({ state: { kind }, term, leader, ready: kind === "ready", members }) as unknown as NodeStatus;
 
-/** Returns the lines of a member that has had a leader in term 1, and then these statuses. At the end its timers run. */
+/**
+ * Returns the log lines of a member that has a leader in term 1, then sees `statuses`, then runs
+ * its timers.
+ */
 function logOf(statuses: readonly NodeStatus[]): readonly string[] {
   const lines: string[] = [];
   const timers = new Set<() => void>();
@@ -31,13 +34,13 @@ function logOf(statuses: readonly NodeStatus[]): readonly string[] {
 const warningsOf = (statuses: readonly NodeStatus[]): readonly string[] =>
   logOf(statuses).filter((line) => line.startsWith("warn"));
 
-test("a handover causes a warning only if its election fails, and a lost leader causes one at once", () => {
+test("a leadership transfer warns only if its election fails, but a lost leader warns immediately", () => {
   const electing = statusOf("noQuorum", 2);
   assert.deepEqual(warningsOf([electing, electing, statusOf("ready", 2, "b")]), []);
   assert.deepEqual(warningsOf([electing, electing]), ["warn no other leader was elected"]);
   assert.deepEqual(warningsOf([statusOf("noQuorum", 1), statusOf("noQuorum", 1)]), ["warn state noQuorum"]);
 });
 
-test("a member that closes does not say that there is no leader", () => {
+test("a closing member does not log that there is no leader", () => {
   assert.deepEqual(logOf([statusOf("closed", 0)]), ["info state closed"]);
 });

@@ -1,6 +1,6 @@
 /**
- * Keeps what an engine knows about its node and its cluster: the state, the leader and the
- * members. It tells followers and the log when one of them changes.
+ * Tracks an engine's view of its node and cluster (state, leader and members), and reports changes
+ * to subscribers and the log.
  */
 import { AsyncResource } from "node:async_hooks";
 import { EngineError, fromWire, type AnyEngineError } from "../../errors.ts";
@@ -16,10 +16,10 @@ import type { LogRecord } from "../options/engine-options.ts";
 import type { Timer } from "../../host/clock.ts";
 import { LatestValue } from "./latest-value.ts";
 
-/** The election after a handover takes milliseconds. If it takes this long, the log warns. */
+/** The election after a leadership transfer normally takes milliseconds. Warn if it takes this long. */
 const ELECTION_MS_MAX = 1_000;
 
-/** Each engine has one. */
+/** One per engine. */
 export class EngineStatus {
   readonly state: LatestValue<EngineState>;
   readonly leader: LatestValue<LeaderInfo | undefined>;
@@ -27,10 +27,10 @@ export class EngineStatus {
   readonly #context: EngineContext;
   readonly #opener = new AsyncResource("d-engine");
   #status: NodeStatus;
-  /** Says that there was a leader before. Otherwise none can be lost. */
+  /** Whether there has ever been a leader to lose. */
   #hadLeader = false;
   #electionCheck: Timer | undefined;
-  /** When the node has lost its last leader. */
+  /** When the node last lost its leader. */
   #leaderLostAt: number | undefined;
 
   constructor(context: EngineContext, status: NodeStatus) {
@@ -41,23 +41,23 @@ export class EngineStatus {
     this.members = new LatestValue<Members>(membersOf(status.members));
   }
 
-  /** The last status that the node has told. */
+  /** The status last reported by the node. */
   get node(): NodeStatus {
     return this.#status;
   }
 
-  /** How long ago the node has lost its leader. It is 0 if it has one, or has never had one. */
+  /** Time since the node lost its leader; 0 if it has one or never had one. */
   get leaderlessMs(): number {
     return this.#leaderLostAt === undefined ? 0 : this.#context.clock.now() - this.#leaderLostAt;
   }
 
-  /** Handles a new status of the node. If the node has just failed, it returns the error. */
+  /** Handles a status update from the node. Returns the error if the node has just failed. */
   onStatus(status: NodeStatus, closing: boolean): EngineError | undefined {
     const before = this.#status;
     this.#status = status;
     if (status.ready !== before.ready) this.#leaderLostAt = status.ready ? undefined : this.#context.clock.now();
-    // A leader that hands over begins an election, and the term rises at once. If a leader is
-    // lost, the term stays at first.
+    // A leadership transfer starts an election and bumps the term immediately, whereas losing a
+    // leader initially leaves the term unchanged.
     const isLost =
       status.state.kind === "noQuorum" && status.leader === undefined && status.term === before.term && this.#hadLeader;
     this.#hadLeader ||= status.leader !== undefined;
@@ -83,7 +83,7 @@ export class EngineStatus {
     if (before.leader !== status.leader || (status.leader !== undefined && before.term !== status.term)) {
       this.leader.set(leaderOf(status));
       const fields = { term: status.term, leader: status.leader ?? "", self: status.leader === status.memberId };
-      // A node that has stopped knows no leader, but the cluster may well have one.
+      // A stopped node knows no leader, but the cluster may well have one.
       const hasStopped = status.state.kind === "closed" || status.state.kind === "failed";
       if (!hasStopped) this.log("info", status.leader === undefined ? "no leader" : "leader", fields);
     }
@@ -95,7 +95,7 @@ export class EngineStatus {
       if (before.members.index > 0 && members !== rolesOf(before.members))
         this.log("info", "the members have changed", { members });
       const leader = leaderOf(status);
-      // The leader is the same, but its addresses have changed.
+      // Same leader, new addresses.
       if (leader?.clientAddresses.join(" ") !== this.leader.value?.clientAddresses.join(" ")) this.leader.set(leader);
     } else if (before.leader !== status.leader) this.members.correct(membersOf(status.members));
     return failure;
@@ -109,15 +109,15 @@ export class EngineStatus {
     this.#electionCheck.unref?.();
   }
 
-  /** Calls the log function. Errors of that function are ignored. */
+  /** Calls the log callback, ignoring any error from it. */
   log(level: LogRecord["level"], message: string, fields: LogRecord["fields"]): void {
     const { log } = this.#context.settings;
     if (log === undefined) return;
     try {
-      // The function runs in the context of the caller who opened the engine, and not of the call
-      // whose answer has just arrived.
+      // Run in the async context that opened the engine, not that of the call whose response just
+      // arrived.
       const result: unknown = this.#opener.runInAsyncScope(log, undefined, { level, message, fields });
-      // A function that returns a promise must not end the process when it rejects.
+      // An async logger's rejection must not crash the process.
       if (result instanceof Promise) result.catch(() => {});
     } catch {
       // A logger that throws must not stop the engine.
@@ -190,12 +190,12 @@ export class EngineStatus {
     return membersOf((await this.#context.cancellable(options.signal, call, reply)).members);
   }
 
-  /** The node's thread has ended, so the node itself cannot report it. */
+  /** Reports a failure on behalf of a node whose thread has exited. */
   fail(error: EngineError): void {
     this.state.set({ kind: "failed", error: error as AnyEngineError });
   }
 
-  /** Ends all followers. */
+  /** Ends all subscriptions. */
   end(): void {
     this.#electionCheck?.cancel();
     if (this.state.value.kind !== "closed") this.state.set({ kind: "closed" });
@@ -218,7 +218,7 @@ function stateOf(status: NodeStatus): EngineState {
   return state;
 }
 
-/** Returns the members in their public form. */
+/** Converts the membership to its public form. */
 function membersOf({ members, leader, index }: MembersState): Members {
   return {
     members: members.map(({ id, name, peerAddress, clientAddresses, role, promotable }) => ({
@@ -234,7 +234,7 @@ function membersOf({ members, leader, index }: MembersState): Members {
   };
 }
 
-/** Returns a text such as "n1 voter, n2 learner". */
+/** Returns a summary such as "n1 voter, n2 learner". */
 function rolesOf({ members }: NodeStatus["members"]): string {
   return members
     .map(({ id, name, role }) => `${name || id} ${role}`)

@@ -50,8 +50,8 @@ async function everything(engine: Engine): Promise<readonly unknown[]> {
 }
 
 /**
- * Makes a backup of a few kilobytes. It has keys with history, deletions, and leases of both
- * kinds, one of them without keys.
+ * Creates a backup of a few kilobytes containing keys with history, deletions, and both kinds of
+ * lease, one without keys.
  */
 async function makeBackup(
   options: Partial<EngineOptions> = {},
@@ -82,7 +82,7 @@ before(async () => {
 const restore = (bytes: Uint8Array, options: Partial<RestoreOptions> = {}): ReturnType<typeof Engine.restore> =>
   Engine.restore({ from: pieces(bytes), bumpRevision: 0, dataDir: newDirectory(), ...options });
 
-test("a restored engine has the same data, history and revision, however the bytes of the backup are divided", async () => {
+test("a restored engine has the same data, history and revision, however the backup is chunked", async () => {
   for (const length of [1, 7, 100_000]) {
     const dataDir = newDirectory();
     const restored = await Engine.restore({ from: pieces(small.bytes, length), bumpRevision: 0, dataDir });
@@ -90,20 +90,20 @@ test("a restored engine has the same data, history and revision, however the byt
     const engine = await Engine.open({ dataDir, thread: "inline" });
     assert.deepEqual(await everything(engine), small.kvs);
     assert.equal((await engine.maintenance.status()).revision, small.revision);
-    // The restored data have their history.
+    // History survives the restore.
     assert.equal((await engine.get("k/2", { revision: small.revision - 2 }))?.text(), "v2");
     assert.equal((await engine.put("k/9", "new")).revision, small.revision + 1);
     await engine.close();
   }
 });
 
-test("a backup has the length and the digest that etcd's tools expect", () => {
+test("a backup has the length and digest that etcd's tools expect", () => {
   assert.equal(small.bytes.byteLength % 512, 32);
   const digest = createHash("sha256").update(small.bytes.subarray(0, -32)).digest();
   assert.deepEqual(small.bytes.subarray(-32), digest);
 });
 
-test("a backup of an engine with one kind of store can be restored and opened with another kind", async () => {
+test("a backup from one store type can be restored and opened with another", async () => {
   const kvs = [];
   let { bytes } = small;
   for (const store of ["memory", "segments", "memory"] as const) {
@@ -120,7 +120,7 @@ test("a backup of an engine with one kind of store can be restored and opened wi
   for (const found of kvs) assert.deepEqual(found, small.kvs);
 });
 
-test("after a restore, each lease has its whole time to live again, and expires when it is over", async () => {
+test("after a restore, each lease starts with its full TTL and then expires", async () => {
   const source = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await source.put("gone", "x", { ttlMs: 400 });
   const lease = await source.lease({ ttlMs: 3_600_000, keepAlive: false });
@@ -139,13 +139,13 @@ test("after a restore, each lease has its whole time to live again, and expires 
   assert.deepEqual(causes, ["put", "expiry"]);
   const found = await engine.leases.get(lease.id);
   assert.ok(found!.remainingMs > 3_500_000);
-  // The index of an entry names the lease that a put with `ttlMs` makes. No such name from the
-  // backup may appear again.
+  // A put with `ttlMs` derives its lease ID from the entry index, which must not collide with an ID
+  // in the backup.
   await engine.put("t", "1", { ttlMs: 60_000 });
   await engine.close();
 });
 
-test("each restore founds a new cluster with an id of its own", async () => {
+test("each restore bootstraps a new cluster with its own ID", async () => {
   const ids = new Set<string>();
   for (let i = 0; i < 2; i++) {
     const dataDir = newDirectory();
@@ -157,7 +157,7 @@ test("each restore founds a new cluster with an id of its own", async () => {
   assert.equal(ids.size, 2);
 });
 
-test("by default a restored cluster repeats no revision that the old one gave after the backup", async () => {
+test("by default a restored cluster reuses no revision that the old one issued after the backup", async () => {
   const old = await Engine.open({ dataDir: "memory:", thread: "inline" });
   const before = await old.put("a", "1");
   const bytes = await gather(old.maintenance.backup());
@@ -201,7 +201,7 @@ test("a backup of an empty engine restores to an empty engine", async () => {
   await engine.close();
 });
 
-test("pipeline() can write a backup to a file, and the file can be restored", async () => {
+test("pipeline() can write a backup to a restorable file", async () => {
   const file = newDirectory();
   const source = await Engine.open({ dataDir: "memory:" });
   await Promise.all(Array.from({ length: 3_000 }, (_, i) => source.put(`key/${i}`, randomBytes(300))));
@@ -215,7 +215,7 @@ test("pipeline() can write a backup to a file, and the file can be restored", as
   await source.close();
 });
 
-test("a backup has the data of the moment when it began, whatever is written, deleted and compacted meanwhile", async () => {
+test("a backup is a point-in-time copy despite concurrent writes, deletes and compaction", async () => {
   const engine = await Engine.open({ dataDir: "memory:", history: { ms: 0, revisionsMin: 0, revisionsMax: 10 } });
   await Promise.all(Array.from({ length: 2_000 }, (_, i) => engine.put(`key/${i}`, randomBytes(200))));
   const kvs = await everything(engine);
@@ -236,36 +236,30 @@ test("a backup has the data of the moment when it began, whatever is written, de
   await restored.close();
 });
 
-test(
-  "four backups can run at a time, and a backup that is abandoned or aborted makes room for another",
-  { timeout: 20_000 },
-  async () => {
-    const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
-    await engine.put("a", randomBytes(100_000));
-    for (let i = 0; i < 6; i++) for await (const _ of engine.maintenance.backup()) break;
-    const controller = new AbortController();
-    const four = Array.from({ length: 4 }, () =>
-      engine.maintenance.backup({ signal: controller.signal })[Symbol.asyncIterator](),
-    );
-    for (const one of four) assert.equal((await one.next()).done, false);
-    await assert.rejects(gather(engine.maintenance.backup()), { code: "OVERLOADED" });
-    controller.abort();
-    for (const one of four) await assert.rejects(async () => one.next(), { name: "AbortError" });
-    const waiting = new AbortController();
-    const piece = engine.maintenance.backup({ signal: waiting.signal })[Symbol.asyncIterator]().next();
-    waiting.abort();
-    await assert.rejects(async () => piece, { name: "AbortError" });
-    await gather(engine.maintenance.backup());
-    const iterated = engine.maintenance.backup();
-    await gather(iterated);
-    await assert.rejects(gather(iterated), { code: "INVALID_ARGUMENT" });
-    await assert.rejects(gather(engine.maintenance.backup({ timeoutMs: 1e-6 })), { name: "TimeoutError" });
-    const left = engine.maintenance.backup();
-    await engine.close();
-    await assert.rejects(gather(left), { code: "CLOSED" });
-    assert.throws(() => engine.maintenance.backup(), { code: "CLOSED" });
-  },
-);
+test("four backups can run concurrently, and an abandoned or aborted one frees its slot", { timeout: 20_000 }, async () => {
+  const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
+  await engine.put("a", randomBytes(100_000));
+  for (let i = 0; i < 6; i++) for await (const _ of engine.maintenance.backup()) break;
+  const controller = new AbortController();
+  const four = Array.from({ length: 4 }, () => engine.maintenance.backup({ signal: controller.signal })[Symbol.asyncIterator]());
+  for (const one of four) assert.equal((await one.next()).done, false);
+  await assert.rejects(gather(engine.maintenance.backup()), { code: "OVERLOADED" });
+  controller.abort();
+  for (const one of four) await assert.rejects(async () => one.next(), { name: "AbortError" });
+  const waiting = new AbortController();
+  const piece = engine.maintenance.backup({ signal: waiting.signal })[Symbol.asyncIterator]().next();
+  waiting.abort();
+  await assert.rejects(async () => piece, { name: "AbortError" });
+  await gather(engine.maintenance.backup());
+  const iterated = engine.maintenance.backup();
+  await gather(iterated);
+  await assert.rejects(gather(iterated), { code: "INVALID_ARGUMENT" });
+  await assert.rejects(gather(engine.maintenance.backup({ timeoutMs: 1e-6 })), { name: "TimeoutError" });
+  const left = engine.maintenance.backup();
+  await engine.close();
+  await assert.rejects(gather(left), { code: "CLOSED" });
+  assert.throws(() => engine.maintenance.backup(), { code: "CLOSED" });
+});
 
 const corrupt = (error: unknown): boolean => {
   assert.ok(EngineError.is(error, "CORRUPT"), String(error));
@@ -274,7 +268,7 @@ const corrupt = (error: unknown): boolean => {
   return true;
 };
 
-test("a backup that is cut off at any byte is refused, and no directory is left behind", async () => {
+test("a backup truncated at any byte is rejected and leaves no directory behind", async () => {
   const dataDir = newDirectory();
   for (let length = 0; length < small.bytes.byteLength; length += length < 1_600 ? 1 : 13) {
     await assert.rejects(restore(small.bytes.subarray(0, length), { dataDir }), (error) => {
@@ -285,7 +279,7 @@ test("a backup that is cut off at any byte is refused, and no directory is left 
   }
 });
 
-test("a backup with any flipped bit is refused", async () => {
+test("a backup with any flipped bit is rejected", async () => {
   const dataDir = newDirectory();
   for (let at = 0; at < small.bytes.byteLength; at++) {
     const bytes = Buffer.from(small.bytes);
@@ -295,7 +289,7 @@ test("a backup with any flipped bit is refused", async () => {
   assert.ok(!existsSync(dataDir));
 });
 
-test("a backup with further bytes after its end is refused, and so is any other file", async () => {
+test("a backup with trailing bytes is rejected, as is any other file", async () => {
   await assert.rejects(restore(Buffer.concat([small.bytes, Buffer.alloc(1)])), corrupt);
   await assert.rejects(restore(Buffer.concat([small.bytes, small.bytes])), corrupt);
   await assert.rejects(restore(randomBytes(10_000)), corrupt);
@@ -304,7 +298,7 @@ test("a backup with further bytes after its end is refused, and so is any other 
   await assert.rejects(restore(database), { code: "INCOMPATIBLE" });
 });
 
-test("a backup of a later version is refused with INCOMPATIBLE", async () => {
+test("a backup from a later version is rejected with INCOMPATIBLE", async () => {
   const bytes = Buffer.from(small.bytes);
   bytes.writeUInt32LE(2, 4);
   bytes.writeUInt32LE(backupHeaderChecksum(bytes, bytes.subarray(16, 16 + bytes.readUInt32LE(8))), 12);
@@ -315,7 +309,7 @@ async function* texts(): AsyncGenerator<Uint8Array> {
   yield "a piece" as unknown as Uint8Array;
 }
 
-test("a restore refuses a directory that is not empty, and changes nothing in it", async () => {
+test("a restore rejects a non-empty directory and leaves it untouched", async () => {
   const used = newDirectory();
   mkdirSync(used);
   writeFileSync(join(used, "file"), "mine");
@@ -343,7 +337,7 @@ test("a restore that is aborted, or whose source fails, leaves no directory behi
   assert.ok(!existsSync(dataDir));
 });
 
-test("a restore refuses invalid options with INVALID_ARGUMENT", async () => {
+test("a restore rejects invalid options with INVALID_ARGUMENT", async () => {
   const bootstrap = { n1: "127.0.0.1:1", n2: "127.0.0.1:2" };
   for (const wrong of [
     { dataDir: "memory:" },
@@ -367,14 +361,14 @@ test("a restore refuses invalid options with INVALID_ARGUMENT", async () => {
   await assert.rejects(Engine.restore(undefined as never), { code: "INVALID_ARGUMENT" });
 });
 
-test("a directory whose restore was interrupted by a crash is refused, and not opened as an empty engine", async () => {
+test("a directory left by a crashed restore is rejected rather than opened as an empty engine", async () => {
   const dataDir = newDirectory();
   await restore(small.bytes, { dataDir });
   for (const name of readdirSync(dataDir)) if (name !== "identity") rmSync(join(dataDir, name), { recursive: true });
   await assert.rejects(Engine.open({ dataDir, thread: "inline" }), { code: "CORRUPT" });
 });
 
-test("a cluster can be founded from a backup that each member has restored", async () => {
+test("a cluster can be bootstrapped from a backup restored on each member", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const { bootstrap } = cluster;
   for (const name of Object.keys(bootstrap)) await restore(small.bytes, { dataDir: cluster.dataDir(name), name, bootstrap });
@@ -393,12 +387,12 @@ test("a cluster can be founded from a backup that each member has restored", asy
     }),
   );
   assert.equal(new Set(hashes).size, 1);
-  // The members are reopened from their own data.
+  // Reopen the members from their own data.
   await Promise.all([...cluster.engines.keys()].map((name) => cluster.close(name)));
   const again = await cluster.openAll();
   assert.equal((await again[1]!.get("more"))?.text(), "1");
   assert.deepEqual((await everything(again[2]!)).length, small.kvs.length + 1);
-  // A member that has lost its disk comes back with the same settings, and with an empty directory.
+  // A member that lost its disk rejoins with the same settings and an empty directory.
   await cluster.close("n3");
   rmSync(cluster.dataDir("n3"), { recursive: true });
   const back = await cluster.open("n3", { ifWiped: "replace" });
@@ -408,7 +402,7 @@ test("a cluster can be founded from a backup that each member has restored", asy
   await cluster.end();
 });
 
-test("members found no cluster together if one of them has not restored the same backup", async () => {
+test("members do not bootstrap together unless all of them restored the same backup", async () => {
   const cluster = await LocalCluster.create(["n1", "n2"]);
   const { bootstrap } = cluster;
   const warned = new Promise<string>((resolve) => {
@@ -423,7 +417,7 @@ test("members found no cluster together if one of them has not restored the same
   await cluster.end();
 });
 
-test("status() returns the state of the node, its sizes and its alarms", async () => {
+test("status() returns the node's state, sizes and alarms", async () => {
   const dataDir = newDirectory();
   const engine = await Engine.open({ dataDir, limits: { dataBytesMax: 1 << 20 } });
   await engine.put("a", "1");

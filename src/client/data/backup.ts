@@ -1,7 +1,7 @@
 /**
- * A backup as its reader sees it. Two pieces are always asked for ahead of the reader. This thread
- * packs them (storage/backup/writer.ts), so that the node's thread only has to read its state.
- * However the reader stops, the node then releases what it holds for the backup.
+ * The consumer side of a backup. It prefetches two chunks and encodes them on this thread
+ * (storage/backup/writer.ts), so the node's thread only has to read its state. However the consumer
+ * stops, the node releases the backup's resources.
  */
 import { EngineError } from "../../errors.ts";
 import { BackupWriter } from "../../storage/backup/writer.ts";
@@ -12,28 +12,25 @@ import type { Bytes } from "../kv.ts";
 
 export { BACKUP_DIGEST_BYTES } from "../../storage/backup/format.ts";
 
-/**
- * This many pieces are asked for before they are read. So the reader need not wait for the node,
- * and little memory is used.
- */
+/** Chunks to prefetch: enough that the consumer does not wait for the node, while using little memory. */
 const PIECES_AHEAD = 2;
-/** The time for one piece. The whole backup may take longer. */
+/** Timeout per chunk. The whole backup may take longer. */
 const PIECE_TIMEOUT_MS = 30_000;
 
 export interface LocalBackupOptions {
   readonly context: SenderContext;
   readonly clusterId: string;
   readonly signal: AbortSignal | undefined;
-  /** The time for the whole backup, in milliseconds. */
+  /** Timeout for the whole backup, in milliseconds. */
   readonly timeoutMs: number;
 }
 
-/** Begins at once. It can be iterated once. */
+/** Starts immediately and can be iterated once. */
 export class LocalBackup implements AsyncIterable<Bytes> {
   readonly #options: LocalBackupOptions;
   readonly #endsAt: number;
   readonly #first: Asked<"backup">;
-  /** The pieces that were asked for, in order. */
+  /** Requested chunks, in order. */
   readonly #ahead: Asked<"backup">[] = [];
   #iterated = false;
   #ended = false;
@@ -45,7 +42,7 @@ export class LocalBackup implements AsyncIterable<Bytes> {
   readonly #stopped: Promise<never>;
   #stop: (error: EngineError) => void = () => {};
 
-  /** Throws the errors that are found before the node is asked. */
+  /** Throws errors detected before the request is sent. */
   constructor(options: LocalBackupOptions) {
     const { context, signal, timeoutMs } = options;
     this.#options = options;
@@ -92,11 +89,11 @@ export class LocalBackup implements AsyncIterable<Bytes> {
   #ask(): void {
     const { calls } = this.#options.context;
     const asked = calls.backup(this.#first.call, this.#pieceTimeoutMs());
-    asked.reply.catch(() => {}); // The error is reported when this piece is read.
+    asked.reply.catch(() => {}); // Reported when this chunk is read.
     this.#ahead.push(asked);
   }
 
-  /** Resolves with the answer, unless the backup ends first. */
+  /** Resolves with the response, unless the backup ends first. */
   async #heard<T>(reply: Promise<T>): Promise<T> {
     const { timeoutMs, context } = this.#options;
     try {
@@ -119,7 +116,7 @@ export class LocalBackup implements AsyncIterable<Bytes> {
     if (signal !== undefined) forgetAbort(signal, this.#onAbort);
     for (const { call } of this.#ahead) context.calls.cancel(call);
     context.calls.cancel(this.#first.call);
-    // The node keeps the backup under the id of the first call. This releases it.
+    // Release the backup, which the node tracks under the first call's ID.
     context.calls.tell({ kind: "cancel", call: this.#first.call });
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Tests lease reads in the caller's thread. The node may change the memory that it shares at any
- * moment of the read.
+ * Tests lease reads on the caller's thread, where the node may update shared memory at any point
+ * during the read.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -42,7 +42,7 @@ const status: NodeStatus = {
 const WALL = 1_700_000_000_000;
 
 /**
- * Opens an engine whose node is only a table that the test writes. `asked` says whether a read
+ * Opens an engine whose node is just a table that the test writes. `isAsked` returns whether a read
  * went to the node.
  */
 async function open(clock: { now: number; wall: number }): Promise<{
@@ -85,7 +85,7 @@ async function open(clock: { now: number; wall: number }): Promise<{
   };
 }
 
-test("a lease read is answered from shared memory only while the lease is valid, every committed entry is applied and the clocks agree", async () => {
+test("a lease read is served from shared memory only if the lease is valid, all committed entries are applied and the clocks agree", async () => {
   const clock = { now: 1_000, wall: WALL + 1_000 };
   const { set, isAsked } = await open(clock);
   assert.equal(await isAsked(), true, "nothing is known yet");
@@ -108,13 +108,14 @@ test("a lease read is answered from shared memory only while the lease is valid,
 });
 
 /**
- * 1. The machine is suspended for five seconds. Another member leads and acknowledges a write.
- *  2. The machine wakes. The node's thread notices, and writes to shared memory that its lease is
- *     gone, and the new difference between the clocks.
- *  3. Meanwhile this thread reads one of the two values as it was before, and the other as it is
- *     after. Each alone looks right.
+ *   1. The machine is suspended for five seconds. Another member becomes leader and acknowledges a
+ *      write.
+ *   2. The machine resumes. The node's thread notices, clears its lease in shared memory, and
+ *      publishes the new clock offset.
+ *   3. Meanwhile, this thread reads the old value of one field and the new value of the other. Each
+ *      looks valid on its own.
  */
-test("a lease read is never answered from shared memory after the machine was suspended, at whatever moment the node notices it", async () => {
+test("a lease read is never served from shared memory after a suspend, whenever the node notices it", async () => {
   const shared = SharedTableReader.prototype.shared;
   try {
     for (let first = 0; first <= 5; first++) {

@@ -1,7 +1,7 @@
 /**
- * Reads of the embedded engine. Reads of single keys are answered from shared memory if their
- * consistency allows it, and otherwise by the node. The node always answers ranges, counts and
- * scans.
+ * Reads for the embedded engine. Single-key reads are served from shared memory if their
+ * consistency level allows, and otherwise by the node. Ranges, counts and scans always go to the
+ * node.
  */
 import { keyAfter, type KeyInterval } from "../../core/bytes.ts";
 import { SUSPENSION_MS } from "../../core/raft/options.ts";
@@ -34,18 +34,21 @@ const KNOWN_READ: ReadonlySet<string> = new Set(READ_OPTIONS);
 const KNOWN_SCAN: ReadonlySet<string> = new Set([...READ_OPTIONS, "limit", "order", "keysOnly", ...FILTERS]);
 const KNOWN_RANGE: ReadonlySet<string> = new Set([...KNOWN_SCAN, "sortBy"]);
 
-/** The calls of one engine that read. */
+/** One engine's read calls. */
 export class LocalReads {
   #revision = 1;
   readonly #context: SenderContext;
   /**
-   * The memory of the node's table. After a snapshot has replaced the state, it is another one.
-   * A node in another process shares none.
+   * The node's table in shared memory. Replaced when a snapshot is installed, and undefined if the
+   * node is in another process.
    */
   shared: SharedTableReader | undefined;
-  /** Tells whether a watch of this thread is still on its way to the node. A later linearizable read must not overtake it. */
+  /**
+   * Returns whether a watch request from this thread is still in flight. A later linearizable read
+   * must not overtake it.
+   */
   isWatchUnderWay: () => boolean = () => false;
-  /** Resolves in the next turn of the event loop. */
+  /** Resolves on the next event-loop iteration. */
   #nextTick: Promise<void> | undefined;
 
   constructor(context: SenderContext, shared: SharedTableReader | undefined) {
@@ -73,7 +76,7 @@ export class LocalReads {
     timeoutMs: number,
     signal: AbortSignal | undefined,
   ): Promise<KeyValue | undefined> {
-    // Only the node can tell how old its state may be.
+    // Only the node knows how stale its state may be.
     if (stalenessMsMax === undefined && this.#mayReadShared(consistency, minRevision)) {
       const written = writeKey(key);
       const sharedKey = written > 0 ? writtenKey : toKey(key);
@@ -93,8 +96,8 @@ export class LocalReads {
   }
 
   /**
-   * Resolves after a turn of the event loop. A loop that waits for a key by linearizable reads must
-   * let timers and sockets run, however many members the cluster has.
+   * Resolves on the next event-loop iteration, so that a loop polling a key with linearizable reads
+   * does not starve timers and sockets, whatever the cluster size.
    */
   #later(kv: KeyValue | undefined, signal: AbortSignal | undefined): Promise<KeyValue | undefined> {
     this.#nextTick ??= new Promise((resolve) =>
@@ -108,48 +111,45 @@ export class LocalReads {
     return this.#context.abortable(signal, false, (resolve) => void tick.then(() => resolve(kv)));
   }
 
-  /** Returns the newest revision that the node has applied, as far as this thread knows. */
+  /** Returns the node's latest applied revision, as far as this thread knows. */
   revision(): number {
     const published = this.shared?.published() ?? 0;
-    // The value is not a number if the writer was interrupted at that moment.
+    // `published` is NaN if the writer was interrupted mid-update.
     if (published > this.#revision) this.#revision = published;
     return this.#revision;
   }
 
-  /**
-   * Returns the node's indexes of the log, as the node last published them. They are 0 if the node
-   * was publishing at that moment.
-   */
+  /** Returns the log indexes last published by the node, or 0 if it was mid-update. */
   indexes(): { readonly commitIndex: number; readonly appliedIndex: number } {
     const { shared } = this;
     return { commitIndex: shared?.shared(SHARED_COMMIT_INDEX) || 0, appliedIndex: shared?.shared(SHARED_APPLIED_INDEX) || 0 };
   }
 
   /**
-   * Reads one key from shared memory, for front ends. Returns "retry" if the node must be asked.
+   * Reads one key from shared memory, for server threads. Returns "retry" if the read must go to
+   * the node.
    */
   peek(key: Uint8Array, consistency: Consistency): SharedHit | undefined | "retry" {
     return this.#mayReadShared(consistency, 0) ? this.shared!.get(key) : "retry";
   }
 
-  /** Returns the version of the node's accounts. It is NaN while the node writes it. */
+  /** Returns the version of the node's auth store, or NaN while the node is updating it. */
   accountsVersion(): number {
     return this.shared?.shared(SHARED_ACCOUNTS_VERSION) ?? Number.NaN;
   }
 
   /**
-   * Says whether this thread may answer from shared memory.
+   * Returns whether this thread may serve a read from shared memory.
    *
-   * For a lease read, the order of the reads matters. The clock comes first. If the lease was
-   * still valid at that time, everything acknowledged before is committed on this node. The two
-   * indexes are read after the clock, and show that it is applied too.
+   * For a lease read, the order of loads matters. The clock is read first: if the lease was valid
+   * at that time, every previously acknowledged write is committed on this node. The two indexes,
+   * read afterward, show that those writes are also applied.
    *
-   * The difference between the clocks is read before the lease, because the node writes it after
-   * the lease. So if this thread sees the difference from after a suspension, it also sees the
-   * lease from after it.
+   * The clock offset is read before the lease because the node writes it after the lease. A thread
+   * that sees the offset from after a suspend therefore also sees the lease from after it.
    *
-   * A member that is alone needs neither a lease nor a round of heartbeats, because nobody else can
-   * have committed anything.
+   * A sole member needs neither a lease nor a heartbeat round, because no other member can have
+   * committed anything.
    */
   #mayReadShared(consistency: Consistency, minRevision: number): boolean {
     const shared = this.shared;
@@ -159,8 +159,8 @@ export class LocalReads {
       if (shared.shared(SHARED_ALONE) !== 1 || this.isWatchUnderWay()) return false;
     } else if (consistency === "lease") {
       const now = clock.now();
-      // While the machine is suspended, the monotonic clock stands still, but leases elsewhere
-      // end. The conditions are written so that NaN does not pass.
+      // The monotonic clock stops while the machine is suspended, but leases still expire
+      // elsewhere. The conditions are written to fail on NaN.
       const isAwake = Math.abs(clock.wallNow() - now - shared.shared(SHARED_WALL_OFFSET)) <= SUSPENSION_MS;
       if (!(isAwake && now < shared.shared(SHARED_LEASE_UNTIL)) && shared.shared(SHARED_ALONE) !== 1) return false;
     }
@@ -237,7 +237,7 @@ export class LocalReads {
               ...(behind === undefined ? {} : { revision: behind.first.revision }),
             },
             bytesMax: this.#context.settings.scanPageBytes,
-            // The first page has fixed the revision. From then on this node has it.
+            // The first page pinned the revision, so this node is known to have it.
             consistency: behind === undefined ? consistency : "eventual",
             minRevision: behind === undefined ? minRevision : 0,
             stalenessMsMax: behind === undefined || stalenessMsMax === ANY_STALENESS ? stalenessMsMax : undefined,
@@ -256,7 +256,7 @@ export class LocalReads {
 
 type ResolveGet = (kv: KeyValue | undefined | PromiseLike<never>) => void;
 
-/** Settles the promise of one get. It is a class, so that its methods are not made for each get. */
+/** Settles one get. A class, to avoid allocating closures per get. */
 class GetWaiter implements ReadWaiter {
   readonly #resolve: ResolveGet;
 

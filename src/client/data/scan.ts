@@ -1,4 +1,4 @@
-/** A range that is read page by page as of one revision. At most one page is held. */
+/** Reads a range page by page at one revision, holding at most one page in memory. */
 import { aborted } from "../calls/call-context.ts";
 import { decodeKv, type UnpackedKv } from "../../core/kv/results/result.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
@@ -9,12 +9,12 @@ import type { RangeReply } from "../calls/call-sender.ts";
 
 export interface ScanSource<T> {
   /**
-   * Reads the first page, which pins its revision. Later pages have the revision of `first` and
-   * begin after the key `after`.
+   * Reads a page. The first pins its revision; later ones use the revision of `first` and start
+   * after the key `after`.
    */
   page(behind: { readonly first: RangeReply; readonly after: Uint8Array } | undefined, limit: number): Promise<RangeReply>;
   make(kv: UnpackedKv): T;
-  /** Releases the revision that the first page has pinned. */
+  /** Releases the revision pinned by the first page. */
   unpin(call: number): void;
   readonly limit: number;
   readonly signal: AbortSignal | undefined;
@@ -44,7 +44,7 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
     return { revision };
   }
 
-  /** Several callers may wait for the first page, and each gets an error with its own stack. */
+  /** Several callers may await the first page, and each needs an error with its own stack. */
   #firstPage(): Promise<RangeReply> {
     return this.#first.catch((error: unknown) => failure(copyOf(asEngineError(error))));
   }

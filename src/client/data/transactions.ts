@@ -1,4 +1,4 @@
-/** Transactions. Each becomes one command in the batch of the tick, or one read. */
+/** Transactions. Each becomes either one command in the current tick's batch or one read. */
 import { COUNTERS_LEVEL } from "../../core/levels.ts";
 import { checkTxn } from "../../core/kv/commands/txn-check.ts";
 import { packTxn, readTxn } from "../../core/kv/commands/txn-codec.ts";
@@ -18,14 +18,14 @@ import type { CallOptions, KeyMeta } from "../kv.ts";
 import { createKeyMeta, createKeyValue } from "../decoded-kv.ts";
 import { toTxnCommand } from "../calls/txn-arguments.ts";
 
-/** The result of any transaction. The public type is more precise. */
+/** An untyped transaction result. The public type is more precise. */
 interface AnyTxnResult {
   readonly succeeded: boolean;
   readonly revision: number;
   readonly results: readonly unknown[];
 }
 
-/** Each engine has one. */
+/** One per engine. */
 export class LocalTransactions {
   readonly #context: SenderContext;
 
@@ -33,7 +33,7 @@ export class LocalTransactions {
     this.#context = context;
   }
 
-  /** `txn` should have the public type, but that is checked. */
+  /** `txn` is validated against the public type at runtime. */
   txn(txn: unknown, options?: CallOptions): Promise<AnyTxnResult> {
     try {
       if (options === undefined) return this.#run(toTxnCommand(txn), this.#context.settings.timeoutMs, undefined);
@@ -66,7 +66,7 @@ export class LocalTransactions {
       });
     }
     if (calls.featureLevel < COUNTERS_LEVEL && checkTxn(txn, settings.txnOpsMax, calls.featureLevel) !== undefined) {
-      // The caller may change its bytes while the level is confirmed.
+      // The caller may mutate its bytes while the feature level is being confirmed.
       const copy = readTxn(packed.slice()) as TxnCommand;
       return this.#context.atLevel(COUNTERS_LEVEL, { signal, timeoutMs }, (leftMs) => this.#run(copy, leftMs, signal));
     }
@@ -84,9 +84,7 @@ export class LocalTransactions {
   }
 }
 
-/**
- * The promise of one transaction. It is a class, so that no function is made for each transaction.
- */
+/** Settles one transaction. A class, to avoid allocating closures per transaction. */
 class TxnWaiter implements WriteWaiter {
   readonly promise: Promise<AnyTxnResult> = new Promise<AnyTxnResult>(capture);
   readonly #resolve: (result: AnyTxnResult | PromiseLike<never>) => void = capturedResolve;

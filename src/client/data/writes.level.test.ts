@@ -10,7 +10,7 @@ const FOUNDED_AT_LEVEL_1 = {
   replace: "const commonLevel = Math.min(1,",
 };
 
-test("before the upgrade to feature level 2 is finished, no increment reaches the log, and no user writes", async (context) => {
+test("until the upgrade to feature level 2 finishes, no increment or user write reaches the log", async (context) => {
   const { file, close } = await buildEdited([FOUNDED_AT_LEVEL_1], "testing/test-cluster.ts");
   context.after(close);
   const built = (await import(pathToFileURL(file).href)) as { readonly createTestCluster: typeof createTestCluster };
@@ -28,11 +28,11 @@ test("before the upgrade to feature level 2 is finished, no increment reaches th
   const { commitIndex } = await engine.maintenance.status();
   for (const call of calls) await assert.rejects(call, { code: "UNSUPPORTED", mayHaveApplied: false });
   assert.equal((await engine.maintenance.status()).commitIndex, commitIndex);
-  // At level 1 nobody would judge this write.
+  // At level 1, nothing would authorize this write.
   await assert.rejects(engine.as("nobody").put("key", ""), { code: "UNSUPPORTED", mayHaveApplied: false });
   assert.equal(await engine.get("key"), undefined);
 
-  // This member will begin with a log that does not have the new level.
+  // This member will start with a log that lacks the new level.
   const { name } = cluster.engines.find((each) => each !== engine)!;
   cluster.link(engine.name, name, "cut");
   await engine.cluster.finishUpgrade();

@@ -1,4 +1,4 @@
-/** Writes of single keys and ranges. Each becomes one command in the batch of the tick. */
+/** Single-key and range writes. Each becomes one command in the current tick's batch. */
 import { COUNTERS_LEVEL } from "../../core/levels.ts";
 import { TTL_MS_MAX } from "../../core/kv/limits.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
@@ -22,7 +22,7 @@ const KNOWN_INCREMENT: ReadonlySet<string> = KNOWN_SWAP;
 
 const NOTHING = new Uint8Array(0);
 
-/** Each engine has one. */
+/** One per engine. */
 export class LocalWrites {
   readonly #context: SenderContext;
 
@@ -56,8 +56,7 @@ export class LocalWrites {
   ): Promise<PutResult> {
     try {
       checkOptions(options, KNOWN_PUT, "options");
-      // The options are read once, and before the key is encoded. A property may be a function
-      // that calls this engine again.
+      // Read the options once, before encoding the key, because a getter could reenter this engine.
       const { ttlMs, prevKv, ignoreLease, ignoreValue, signal } = options;
       checkNumber(ttlMs, "ttlMs", { min: 1, max: TTL_MS_MAX });
       checkFlag(prevKv, "prevKv");
@@ -166,10 +165,7 @@ function explained(error: EngineError, key: Key, lease?: string): EngineError {
   return namingDenied(namingKey(error, key), () => needsOfWrite(Buffer.from(key), true, lease));
 }
 
-/**
- * The promise of one put. It is a class, so that no function is made for each put. A process may
- * make a million of them.
- */
+/** Settles one put. A class, to avoid allocating closures for each of possibly a million puts. */
 class PutWaiter implements WriteWaiter {
   readonly promise: Promise<PutResult> = new Promise<PutResult>(capture);
   readonly #resolve: (result: PutResult | PromiseLike<never>) => void = capturedResolve;

@@ -1,6 +1,6 @@
 /**
- * The leases that the clients of one engine hold. The node renews those that are kept alive. The
- * application's thread shows that it still runs, and watches the deadlines.
+ * Tracks the leases held by an engine's clients. The node sends the keep-alives; the application's
+ * thread emits a liveness pulse and monitors the deadlines.
  */
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { Timer } from "../../host/clock.ts";
@@ -12,8 +12,8 @@ import type { Lease } from "../lease.ts";
 import { LocalLease } from "./kept-lease.ts";
 
 /**
- * How often the application's thread shows that it runs. It is more often if a holder allows only
- * a short lag: four times within it.
+ * Maximum interval between the application thread's pulses. Shortened to a quarter of the smallest
+ * lag that any holder allows.
  */
 const PULSE_MS_MAX = 1_000;
 
@@ -24,13 +24,13 @@ interface GrantedLease {
   readonly sent: Moment;
   readonly keepAlive: boolean;
   readonly appLagMsMax: number;
-  /** It is undefined for the application. */
+  /** Undefined for the application. */
   readonly caller: Caller | undefined;
   readonly renew: (options: CallOptions) => Promise<{ readonly ttlMs: number; readonly sent: Moment }>;
   readonly revoke: (options: CallOptions) => Promise<void>;
 }
 
-/** Each engine has one. */
+/** One per engine. */
 export class HeldLeases {
   readonly #context: EngineContext;
   readonly #pulse = new AppPulse();
@@ -42,12 +42,12 @@ export class HeldLeases {
     this.#context = context;
   }
 
-  /** The number of leases that are kept alive. */
+  /** Number of kept-alive leases. */
   get count(): number {
     return this.#kept.size;
   }
 
-  /** Tells the node now of the leases that hold() has taken. */
+  /** Immediately notifies the node of the leases registered by hold(). */
   flush(): void {
     this.#context.calls.flush();
   }
@@ -89,7 +89,7 @@ export class HeldLeases {
     return held;
   }
 
-  /** A message is being sent, which shows that this thread runs. */
+  /** Posting a message also proves that this thread is alive. */
   onPost(): void {
     if (this.#kept.size > 0) this.#pulse.stamp(this.#context.clock.now());
   }
@@ -101,7 +101,7 @@ export class HeldLeases {
     held?.onLost();
   }
 
-  /** The engine is closed. Nothing renews its leases any more, and its calls no longer work. */
+  /** Called when the engine closes, after which its leases are no longer kept alive and calls fail. */
   end(): void {
     this.#stopPulse();
     const kept = [...this.#kept.values()];
@@ -116,8 +116,8 @@ export class HeldLeases {
   #setPulse(): Timer {
     const timer = this.#context.clock.setTimer(this.#pulseMs, () => {
       this.#pulse.stamp(this.#context.clock.now());
-      // While the machine is suspended, only the wall clock goes on, and timers do not fire for
-      // it. So short leases are checked here.
+      // While the machine is suspended, only the wall clock advances, and timers ignore it, so
+      // check leases near expiry here.
       for (const held of this.#kept.values()) held.checkIfShort(2 * PULSE_MS_MAX);
       this.#pulseTimer = this.#kept.size > 0 ? this.#setPulse() : undefined;
     });

@@ -1,14 +1,13 @@
 /**
- * Something that is held until a deadline, and that a renewal prolongs. The deadline lies in
- * shared memory (data/lease-deadline.ts). Whoever renews it moves the deadline there, and this
- * class only reads it. A lease is held in this way. Locks and leaderships are built on leases, and
- * use the deadline of their lease.
+ * A resource held until a deadline that keep-alives extend. The deadline is stored in shared memory
+ * (data/lease-deadline.ts), where the renewer advances it; this class only reads it. Leases are
+ * held this way, and locks and leaderships use the deadline of their underlying lease.
  */
 import { EngineError, type ErrorDetails } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { momentOf, type HeldSlot } from "../../node/data/lease-deadline.ts";
 
-/** The members of Held that do not end it. */
+/** Implements the members of Held, except those that release it. */
 export class HeldSignals {
   readonly slot: HeldSlot;
   readonly #clock: Clock;
@@ -16,10 +15,7 @@ export class HeldSignals {
   readonly #controller = new AbortController();
   #timer: Timer | undefined;
 
-  /**
-   * The caller has already set the deadline in `slot`. `details` say what is held, for the error
-   * of its loss.
-   */
+  /** The deadline in `slot` must already be set. `details` identifies the resource in the LOST error. */
   constructor(parts: { readonly slot: HeldSlot; readonly clock: Clock; readonly details: ErrorDetails["LOST"] }) {
     this.slot = parts.slot;
     this.#clock = parts.clock;
@@ -44,10 +40,7 @@ export class HeldSignals {
     if (this.isLost) throw this.lostError(this.#reason);
   }
 
-  /**
-   * Looks at the deadline. If it has passed, the signal aborts. Otherwise a timer looks again at
-   * the deadline.
-   */
+  /** Aborts the signal if the deadline has passed, and otherwise schedules another check at the deadline. */
   check(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
@@ -62,8 +55,8 @@ export class HeldSignals {
   }
 
   /**
-   * Ends it, whatever the deadline says. Without `reason` it was not renewed in time. Only the
-   * first call has an effect.
+   * Marks the resource as lost regardless of the deadline. The default `reason` is that it was not
+   * renewed in time. Only the first call has any effect.
    */
   end(reason: string | undefined): void {
     if (this.isLost) return;

@@ -1,4 +1,4 @@
-/** One lease as its holder sees it. leases.ts decides who renews it, and how. */
+/** The holder's handle on a lease. leases.ts decides how it is kept alive. */
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { HeldSlot, Moment } from "../../node/data/lease-deadline.ts";
@@ -14,7 +14,7 @@ export interface LocalLeaseParts {
   readonly clock: Clock;
   renew(options: CallOptions): Promise<{ readonly ttlMs: number; readonly sent: Moment }>;
   revoke(options: CallOptions): Promise<void>;
-  /** Stops the renewals. */
+  /** Stops the keep-alives. */
   letGo(): void;
 }
 
@@ -37,7 +37,7 @@ export class LocalLease implements Lease {
     return this.#holding.signal;
   }
 
-  /** For locks and leaderships that are built on this lease. */
+  /** For locks and leaderships built on this lease. */
   get holding(): HeldSignals {
     return this.#holding;
   }
@@ -66,7 +66,7 @@ export class LocalLease implements Lease {
   }
 
   async revoke(options: CallOptions = {}): Promise<void> {
-    // Others may take over as soon as this call has left. So the renewals stop first.
+    // Stop the keep-alives first, because others may take over as soon as the revocation is sent.
     this.#parts.letGo();
     this.#holding.end("it was revoked by its holder");
     try {
@@ -93,11 +93,14 @@ export class LocalLease implements Lease {
     try {
       await this.revoke({ timeoutMs: LEASE_CLOSE_MS });
     } catch {
-      // Nobody renews the lease any more, so it ends by itself.
+      // With no more keep-alives, the lease will expire.
     }
   }
 
-  /** The members no longer have the lease, or the node has found that its deadline has passed. */
+  /**
+   * Called when the lease no longer exists in the cluster, or the node finds that its deadline has
+   * passed.
+   */
   onLost(): void {
     this.#parts.letGo();
     this.#holding.end("it has expired, or was revoked");
@@ -107,7 +110,7 @@ export class LocalLease implements Lease {
     this.#holding.end("the engine was closed");
   }
 
-  /** Looks at the deadline if no more than `ms` are left. */
+  /** Checks the deadline if at most `ms` remain. */
   checkIfShort(ms: number): void {
     if (this.#holding.remainingMs() <= ms) this.#holding.check();
   }

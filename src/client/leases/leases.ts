@@ -1,6 +1,4 @@
-/**
- * The calls on leases. held-leases.ts has the leases that this application holds.
- */
+/** Implements the lease calls. Leases held by this application are tracked in held-leases.ts. */
 import { leaseFromWords } from "../../core/kv/table/lease-id.ts";
 import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
 import { EngineError, invalidArgument, namingLimit } from "../../errors.ts";
@@ -17,14 +15,14 @@ import type { HeldLeases } from "./held-leases.ts";
 const KNOWN_GET: ReadonlySet<string> = new Set([...CALL_OPTIONS, "keys"]);
 const KNOWN_LEASE: ReadonlySet<string> = new Set([...CALL_OPTIONS, "ttlMs", "id", "keepAlive", "appLagMsMax"]);
 
-/** One engine keeps at most this many leases alive. */
+/** Maximum number of kept-alive leases per engine. */
 export const KEPT_LEASES_MAX = 100_000;
 const APP_LAG_MS_MAX = 30_000;
 const APP_LAG_MS_MIN = 10;
-/** A random id is practically never taken already. So a few attempts are enough. */
+/** Random IDs practically never collide, so a few attempts suffice. */
 const DRAWS_MAX = 4;
 
-/** Each engine has one, and so has each client of a user. */
+/** One per engine and one per user client. */
 export class LocalLeases implements Leases {
   readonly #context: SenderContext;
   readonly #random: Random;
@@ -63,13 +61,13 @@ export class LocalLeases implements Leases {
     const until = clock.now() + timeoutMs;
     const slot = new HeldSlot();
     try {
-      // Writes share a batch only if their limits are equal. So the grant gets the whole limit.
+      // Writes share a batch only if their timeouts are equal, so the grant gets the full timeout.
       const granted = await this.#grant(chosen, ttlMs, timeoutMs, signal);
       slot.raise(granted.sent, ttlMs);
       let { sent } = granted;
       if (slot.remainingMs(momentOf(clock)) < ttlMs / 3) {
-        // The answer took long, perhaps because of a failover. Nobody relies on the lease yet, so
-        // its time can begin again.
+        // The response was slow, perhaps because of a failover. Nothing relies on the lease yet, so
+        // restart its TTL.
         sent = momentOf(clock);
         await this.#renew(granted.id, Math.max(1, until - clock.now()), signal);
         slot.raise(sent, ttlMs);
@@ -86,8 +84,8 @@ export class LocalLeases implements Leases {
         renew: (more) => this.renewSent(id, more),
         revoke: (more) => this.revoke(id, more),
       });
-      // The node must hear of the lease before the caller can block this thread. The await lets all
-      // leases that were granted together leave in one message.
+      // The node must learn of the lease before the caller can block this thread. The await lets
+      // leases granted together share one message.
       await Promise.resolve();
       if (keepAlive) this.#held.flush();
       return lease;
@@ -141,7 +139,7 @@ export class LocalLeases implements Leases {
     return { ttlMs };
   }
 
-  /** Does the same as renew(), and also returns the time at which the renewal was sent. */
+  /** Like renew(), but also returns when the keep-alive was sent. */
   async renewSent(id: LeaseId, options: CallOptions): Promise<{ readonly ttlMs: number; readonly sent: Moment }> {
     checkOptions(options, CALL_OPTIONS, "options");
     const { signal } = options;

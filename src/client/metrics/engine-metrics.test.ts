@@ -4,7 +4,7 @@ import { Counter, Gauge, Registry } from "prom-client";
 import { Engine } from "../../index.ts";
 import { counter, metric, METRICS_CONTENT_TYPE } from "./metrics-text.ts";
 
-test("an engine tells its metrics without a server, and leaves those of the process to the application", async (context) => {
+test("an engine reports metrics without a server, and leaves process metrics to the application", async (context) => {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   context.after(() => engine.close());
   await engine.put("a", "1");
@@ -18,7 +18,7 @@ test("an engine tells its metrics without a server, and leaves those of the proc
   assert.doesNotMatch(await engine.metrics(), /^etcd_debugging_mvcc_keys_total/m);
 });
 
-test("the text is what prom-client writes for the same values", async () => {
+test("the text format matches prom-client's for the same values", async () => {
   const registry = new Registry();
   new Counter({ name: "calls_total", help: "Calls.", registers: [registry] }).inc(3);
   new Gauge({ name: "up", help: "Links.", labelNames: ["a", "b"], registers: [registry] }).set({ a: "x", b: "y" }, 1e-7);

@@ -1,7 +1,6 @@
 /**
- * The metrics of an engine. They have etcd's names where dashboards expect them. A server adds
- * those of its calls and its process (server/metrics.ts). An application has its own for the
- * process.
+ * Engine metrics, using etcd's names where dashboards expect them. A server adds request and
+ * process metrics (server/metrics.ts); an embedding application provides its own process metrics.
  */
 import type { CertificateStatus, NodeInspection } from "../../node/context/boundary.ts";
 import type { AuditLog } from "../audit/audit-log.ts";
@@ -10,11 +9,11 @@ import type { EngineStatus } from "../cluster/state-and-members.ts";
 import type { LocalReads } from "../data/reads.ts";
 import { counter, gauge, histogram, labelled, metric, type MetricSample } from "./metrics-text.ts";
 
-/** The metrics must not wait long for a node that does not answer. */
+/** Keeps a scrape from waiting long on an unresponsive node. */
 const INSPECTION_MS = 1_000;
-const DROPPED_HELP = "Lines for which the audit log had no room.";
+const DROPPED_HELP = "Total number of audit records dropped because the buffer was full.";
 
-/** Never rejects. If the node does not answer, the values that only it knows are left out. */
+/** Never rejects. If the node does not respond, the metrics that depend on it are omitted. */
 export async function engineMetrics(calls: Calls, status: EngineStatus, reads: LocalReads, audit?: AuditLog): Promise<string> {
   const node = await inspect(calls).catch(() => undefined);
   return [
@@ -30,7 +29,7 @@ async function inspect(calls: Calls): Promise<NodeInspection> {
   return (await calls.inspect(INSPECTION_MS).reply).inspection;
 }
 
-/** Returns the values that this thread knows without asking the node. */
+/** Returns the metrics available on this thread without querying the node. */
 function memberMetrics({ node, state: { value: state } }: EngineStatus, reads: LocalReads): string[] {
   const { commitIndex, appliedIndex } = reads.indexes();
   const server_id = hexOf(node.memberId);
@@ -46,41 +45,45 @@ function memberMetrics({ node, state: { value: state } }: EngineStatus, reads: L
       { labels: { server_id, alarm_type: "NOSPACE" }, value: Number(state.kind === "full") },
       { labels: { server_id, alarm_type: "CORRUPT" }, value: Number(isCorrupt) },
     ]),
-    labelled("etcd_server_id", "Always 1. The label names this member.", { server_id }),
+    labelled("etcd_server_id", "Always 1. The label is this member's ID.", { server_id }),
   ];
 }
 
-/** Returns the values that the node is asked for. They are all from one of its turns. */
+/** Returns the metrics queried from the node, all sampled in one iteration of its loop. */
 function nodeMetrics(node: NodeInspection | undefined): string[] {
-  const pending = "Batches of writes from this member's callers that are not answered yet.";
-  const size = "The size of the data and its history, as the quota counts it.";
+  const pending = "Number of pending write batches from this member's clients.";
+  const size = "Size of the data and its history in bytes, as counted against the quota.";
   const times = (name: string, help: string, kind: "sync" | "commit"): string =>
     metric("histogram", name, help, node?.diskTimes === undefined ? [] : histogram(name, node.diskTimes[kind], {}));
   return [
-    counter("etcd_server_leader_changes_seen_total", "How many times a new leader was found.", node?.leaderChanges),
+    counter("etcd_server_leader_changes_seen_total", "Total number of leader changes seen.", node?.leaderChanges),
     gauge("etcd_server_proposals_pending", pending, node?.proposalsPending),
     counter(
       "etcd_server_proposals_failed_total",
       "Writes that timed out, or were rejected for lack of a quorum or of space.",
       node?.proposalsFailed,
     ),
-    gauge("etcd_server_quota_backend_bytes", "The quota on the data, in bytes.", node?.dataBytesMax),
-    // Etcd's alerts compare this size with the quota. Older dashboards know it by the second name.
+    gauge("etcd_server_quota_backend_bytes", "Storage quota in bytes.", node?.dataBytesMax),
+    // etcd's alerts compare this size with the quota. Older dashboards use the second name.
     gauge("etcd_mvcc_db_total_size_in_bytes", size, node?.dataBytes),
     gauge("etcd_debugging_mvcc_db_total_size_in_bytes", size, node?.dataBytes),
-    gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "The same size: nothing has to be defragmented.", node?.dataBytes),
+    gauge(
+      "etcd_mvcc_db_total_size_in_use_in_bytes",
+      "Size of the data in use in bytes. Equal to the total size, because there is no fragmentation.",
+      node?.dataBytes,
+    ),
     gauge("etcd_debugging_mvcc_keys_total", "The number of keys.", node?.keys),
-    gauge("etcd_debugging_mvcc_compact_revision", "The first revision that can be read.", node?.compactRevision),
+    gauge("etcd_debugging_mvcc_compact_revision", "The oldest revision that has not been compacted.", node?.compactRevision),
     gauge("etcd_debugging_mvcc_watcher_total", "The number of watches.", node?.watches),
-    gauge("d_engine_disk_bytes", "The size of the files of the log and the state.", node?.diskBytes),
-    times("etcd_disk_wal_fsync_duration_seconds", "How long fdatasync of the log took.", "sync"),
-    times("etcd_disk_backend_commit_duration_seconds", "How long a batch for the record store took to write.", "commit"),
+    gauge("d_engine_disk_bytes", "Size of the WAL and the record store on disk in bytes.", node?.diskBytes),
+    times("etcd_disk_wal_fsync_duration_seconds", "Latency of WAL fdatasync calls.", "sync"),
+    times("etcd_disk_backend_commit_duration_seconds", "Latency of batch writes to the record store.", "commit"),
   ];
 }
 
 /**
- * Returns one value for the certificates that members are shown, and one for those of clients.
- * Several servers may each have a certificate for clients.
+ * Returns one sample for peer certificates and one for client-facing certificates, of which each
+ * server may have its own.
  */
 function certificateMetrics(certificates: readonly CertificateStatus[]): string[] {
   const byUse = (read: (shown: readonly CertificateStatus[]) => number): MetricSample[] =>
@@ -90,14 +93,14 @@ function certificateMetrics(certificates: readonly CertificateStatus[]): string[
     }));
   const ends = byUse((shown) => Math.floor(Math.min(...shown.map(({ expiresAtMs }) => expiresAtMs)) / 1e3));
   const warnings = byUse((shown) => Number(shown.some(({ warning }) => warning !== undefined)));
-  const expiry = "When a certificate expires, in seconds since 1970.";
+  const expiry = "Certificate expiration time as a Unix timestamp.";
   return [
     metric("gauge", "d_engine_certificate_expiration_timestamp_seconds", expiry, ends),
     metric("gauge", "d_engine_certificate_warning", "1 if a certificate expires soon or its new files are invalid.", warnings),
   ];
 }
 
-/** Returns what this member knows of its links to the other members. */
+/** Returns metrics for this member's peer connections. */
 function peerMetrics(own: string, peers: NodeInspection["peers"]): string[] {
   const counted = (name: string, help: string, field: "sentBytes" | "receivedBytes" | "sendFailures"): string => {
     const label = field === "receivedBytes" ? "From" : "To";
@@ -105,19 +108,19 @@ function peerMetrics(own: string, peers: NodeInspection["peers"]): string[] {
     return metric("counter", name, help, samples);
   };
   const links = peers.map(({ member, isUp }) => ({ labels: { Local: hexOf(own), Remote: hexOf(member) }, value: Number(isUp) }));
-  const failures = "Messages to the member that were dropped because the link was down or full.";
+  const failures = "Total number of messages to the peer dropped because the connection was down or congested.";
   const name = "etcd_network_peer_round_trip_time_seconds";
   const pings = peers.flatMap(({ member, roundTrips }) => histogram(name, roundTrips, { To: hexOf(member) }));
   return [
-    metric("gauge", "etcd_network_active_peers", "1 if the link to the member is up, otherwise 0.", links),
-    counted("etcd_network_peer_sent_bytes_total", "Bytes that were sent to the member.", "sentBytes"),
-    counted("etcd_network_peer_received_bytes_total", "Bytes that were received from the member.", "receivedBytes"),
+    metric("gauge", "etcd_network_active_peers", "1 if the peer is connected, otherwise 0.", links),
+    counted("etcd_network_peer_sent_bytes_total", "Total number of bytes sent to the peer.", "sentBytes"),
+    counted("etcd_network_peer_received_bytes_total", "Total number of bytes received from the peer.", "receivedBytes"),
     counted("etcd_network_peer_sent_failures_total", failures, "sendFailures"),
-    metric("histogram", name, "How long the member took to answer a ping.", pings),
+    metric("histogram", name, "Round-trip time to the peer.", pings),
   ];
 }
 
-/** Returns a member's id as etcd's metrics write it. */
+/** Formats a member ID as etcd's metrics do. */
 function hexOf(id: string): string {
   return id.replace(/^0+/, "");
 }

@@ -1,6 +1,6 @@
 /**
- * Writes metrics in the text format of Prometheus, version 0.0.4. Nothing is counted here. The
- * values are counted where they arise, and read when somebody asks for the text.
+ * Renders metrics in the Prometheus text format, version 0.0.4. It holds no state: values are
+ * counted at their source and read at scrape time.
  */
 import { CALL_TIME_BUCKETS_MS, type CallTimes } from "../../core/time-histogram.ts";
 
@@ -9,14 +9,14 @@ export const METRICS_CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8";
 export type MetricType = "gauge" | "counter" | "histogram";
 
 export interface MetricSample {
-  /** The values are names and ids of this package, so none of them needs an escape. */
+  /** Values are names and IDs from this package, so they never need escaping. */
   readonly labels: Readonly<Record<string, string>>;
   readonly value: number;
-  /** The metric's name, if the sample has another one. */
+  /** The sample's name, if it differs from the metric's. */
   readonly metricName?: string;
 }
 
-/** Returns the lines of one metric. The texts of several metrics can be joined as they are. */
+/** Renders one metric. The output of several metrics can be concatenated. */
 export function metric(type: MetricType, name: string, help: string, samples: readonly MetricSample[]): string {
   const lines = samples.map(({ metricName = name, labels, value }) => {
     const pairs = Object.entries(labels).map(([label, text]) => `${label}="${text}"`);
@@ -25,22 +25,22 @@ export function metric(type: MetricType, name: string, help: string, samples: re
   return `# HELP ${name} ${help}\n# TYPE ${name} ${type}\n${lines.join("")}`;
 }
 
-/** Returns a gauge without labels. It has no sample if the value is undefined. */
+/** Renders an unlabeled gauge, with no sample if the value is undefined. */
 export function gauge(name: string, help: string, value: number | boolean | undefined): string {
   return metric("gauge", name, help, value === undefined ? [] : [{ labels: {}, value: Number(value) }]);
 }
 
-/** Returns a counter without labels. It has no sample if the value is undefined. */
+/** Renders an unlabeled counter, with no sample if the value is undefined. */
 export function counter(name: string, help: string, value: number | undefined): string {
   return metric("counter", name, help, value === undefined ? [] : [{ labels: {}, value }]);
 }
 
-/** Returns a gauge that is always 1, and tells something by its labels. */
+/** Renders an info-style gauge: always 1, with the information in its labels. */
 export function labelled(name: string, help: string, labels: MetricSample["labels"]): string {
   return metric("gauge", name, help, [{ labels, value: 1 }]);
 }
 
-/** Returns the samples of a histogram whose calls were counted elsewhere. */
+/** Converts precomputed call latencies to histogram samples. */
 export function histogram(name: string, times: CallTimes, labels: Readonly<Record<string, string>>): readonly MetricSample[] {
   let below = 0;
   const buckets = times.buckets.map((count, bucket) => {

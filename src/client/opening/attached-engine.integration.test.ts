@@ -1,6 +1,6 @@
 /**
- * Tests several threads that share one node. Most tests use several engines in this thread, and
- * one uses a real second thread.
+ * Tests sharing one node between threads. Most tests attach several engines in this thread, and one
+ * uses a real worker.
  */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -38,7 +38,7 @@ async function eventsOf(watch: Watch, count: number): Promise<number> {
   return seen;
 }
 
-test("an attached engine can write, read, scan and back up the same data as the first engine", async () => {
+test("an attached engine can write, read, scan and back up the first engine's data", async () => {
   await withEngine(async (engine) => {
     const attached = await attachEngine(createEngineHandle(engine));
     assert.equal(attached.memberId, engine.memberId);
@@ -62,7 +62,7 @@ test("an attached engine can write, read, scan and back up the same data as the 
   });
 });
 
-test("watches of several attached engines get every event, and all engines read data that was added later", async () => {
+test("watches on attached engines receive every event, and all engines can read data added later", async () => {
   await withEngine(async (engine) => {
     const engines = [engine, await attachEngine(createEngineHandle(engine)), await attachEngine(createEngineHandle(engine))];
     const watches = engines.flatMap((each) => Array.from({ length: 30 }, () => each.watch({ prefix: "k" }, { fromRevision: 1 })));
@@ -75,7 +75,7 @@ test("watches of several attached engines get every event, and all engines read 
   });
 });
 
-test("an attached engine keeps its lease alive, and the lease expires after the engine was closed", async () => {
+test("an attached engine keeps its lease alive until it is closed", async () => {
   await withEngine(async (engine) => {
     const attached = await attachEngine(createEngineHandle(engine));
     const lease = await attached.lease({ ttlMs: 1_500 });
@@ -83,7 +83,7 @@ test("an attached engine keeps its lease alive, and the lease expires after the 
     const unkept = await engine.lease({ ttlMs: 4_500, keepAlive: false });
     await engine.put("unkept", "1", { lease: unkept });
     const gone = engine.watch("held", { only: "deletes" });
-    // By now three times its time to live have passed.
+    // By now, three times its TTL has elapsed.
     assert.equal(await eventsOf(engine.watch("unkept", { only: "deletes" }), 1), 1);
     assert.equal((await engine.get("held"))?.text(), "1");
     await attached.close();
@@ -91,7 +91,7 @@ test("an attached engine keeps its lease alive, and the lease expires after the 
   });
 });
 
-test("when the first engine closes, all attached engines close with their calls and watches", async () => {
+test("closing the first engine closes all attached engines, with their calls and watches", async () => {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-attached-"));
   try {
     const engine = await openEngine({ dataDir: path.join(directory, "data"), ...ENGINE });
@@ -111,7 +111,7 @@ test("when the first engine closes, all attached engines close with their calls 
   }
 });
 
-test("at most 64 engines can be attached, and one that closes makes room for another", async () => {
+test("at most 64 engines can be attached, and closing one frees its slot", async () => {
   await withEngine(async (engine) => {
     const attached: Engine[] = [];
     for (let i = 0; i < 64; i++) attached.push(await attachEngine(createEngineHandle(engine)));
@@ -126,7 +126,7 @@ test("at most 64 engines can be attached, and one that closes makes room for ano
   });
 });
 
-test("engines cannot be attached to an inline engine, or to one that is itself attached", async () => {
+test("an engine cannot attach to an inline or attached engine", async () => {
   const inline = await openEngine({ dataDir: "memory:", thread: "inline" });
   try {
     assert.equal(canAttach(inline), false);
@@ -145,7 +145,7 @@ test("engines cannot be attached to an inline engine, or to one that is itself a
   });
 });
 
-test("when a thread with an attached engine is terminated, its leases end and the node goes on", async () => {
+test("terminating an attached engine's thread ends its leases, and the node keeps running", async () => {
   await withEngine(async (engine) => {
     const handle = createEngineHandle(engine);
     const source = `

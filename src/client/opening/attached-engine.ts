@@ -1,9 +1,10 @@
 /**
- * An engine in a second thread of the process that has already opened it. It is the same client,
- * with its own boundary to the same node. Its calls, watches and leases are its own, and end with
- * it. Closing it does not affect the node or other threads. When the node ends, it ends too.
+ * Attaches another thread to an engine that this process has already opened. The thread gets the
+ * same kind of client, with its own channel to the same node. Its calls, watches and leases are its
+ * own and end with it. Closing it affects neither the node nor other threads, and it closes when
+ * the node stops.
  *
- * It is not public. The front ends of this package use it.
+ * Not public API; used by this package's server threads.
  */
 // oxlint-disable-next-line no-restricted-imports -- a type alone
 import type { MessagePort } from "node:worker_threads";
@@ -16,24 +17,21 @@ import { internalsOf } from "./engine-internals.ts";
 import type { EngineSettings } from "../options/engine-options.ts";
 import { openLocalEngine } from "./local-engine.ts";
 
-/**
- * Another thread passes this handle to attachEngine. It has plain data, and ports that must be
- * transferred.
- */
+/** The handle that another thread passes to attachEngine: plain data plus ports that must be transferred. */
 export interface EngineHandle {
   readonly port: MessagePort;
   readonly settings: Omit<EngineSettings, "log" | "linkCertificate">;
 }
 
 /**
- * Says whether other threads can share this engine. They cannot if its node runs in the thread
- * that opened it, or if the engine is itself attached.
+ * Returns whether other threads can attach to this engine. They cannot if its node runs inline or
+ * the engine is itself attached.
  */
 export function canAttach(engine: Engine): boolean {
   return internalsOf(engine)?.attach !== undefined;
 }
 
-/** Makes a handle for one other thread. Throws UNSUPPORTED if canAttach() is false, and CLOSED. */
+/** Creates a handle for one other thread. Throws UNSUPPORTED if canAttach() is false, or CLOSED. */
 export function createEngineHandle(engine: Engine): EngineHandle {
   const internals = internalsOf(engine);
   if (internals?.attach === undefined) {
@@ -43,22 +41,22 @@ export function createEngineHandle(engine: Engine): EngineHandle {
     });
   }
   if (internals.context.ended) throw new EngineError("CLOSED", "the engine is closed", {});
-  // Functions cannot be sent to another thread. So only the thread that opened the node logs its
-  // messages, renews its certificates and warns of its port.
+  // Functions cannot cross threads, so only the thread that opened the node logs its messages,
+  // reloads its certificates and warns about its port.
   const { log: _, linkCertificate: _certificate, peerAdmission: _admission, ...settings } = internals.context.settings;
   const { audit } = internals.context;
   const meterMemory = internals.gate.throttle.meters.memory;
   return { port: internals.attach(), settings: { ...settings, meterMemory, audit: audit && linkAuditLog(audit) } };
 }
 
-/** Returns the ports of a handle, for the list of what is transferred. */
+/** Returns a handle's ports, for the transfer list. */
 export function portsOf({ port, settings }: EngineHandle): MessagePort[] {
   return settings.audit?.link === undefined ? [port] : [port, settings.audit.link.port];
 }
 
 /**
- * Opens the engine in the other thread. Rejects with OVERLOADED if 64 threads share it already,
- * and with CLOSED or UNAVAILABLE if the node ends or has failed.
+ * Opens the engine on the other thread. Rejects with OVERLOADED if 64 threads are already attached,
+ * and with CLOSED or UNAVAILABLE if the node stops or has failed.
  */
 export function attachEngine({ port, settings }: EngineHandle): Promise<Engine> {
   return openLocalEngine(openAttachedPort(port), createNodeClock(), { ...settings, log: undefined, linkCertificate: undefined });

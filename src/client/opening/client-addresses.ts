@@ -1,7 +1,7 @@
 /**
- * The addresses at which clients reach this member, from all front ends of the engine together.
- * The node gets them, and tells the whole cluster. They stay when the last front end closes,
- * because a member that is down will be at the same place when it comes back.
+ * This member's client addresses, combined across all of the engine's servers and passed to the
+ * node, which advertises them to the cluster. They are retained when the last server closes,
+ * because a member that is down will come back at the same addresses.
  */
 import { CLIENT_ADDRESSES_MAX } from "../../core/raft/configuration-codec.ts";
 import { isClientAddress } from "../../node/frames/cluster-frames.ts";
@@ -10,10 +10,10 @@ import type { Calls } from "../calls/calls.ts";
 export { CLIENT_ADDRESSES_MAX } from "../../core/raft/configuration-codec.ts";
 export { CLIENT_ADDRESS_BYTES_MAX, isClientAddress } from "../../node/frames/cluster-frames.ts";
 
-/** Each engine has one. */
+/** One per engine. */
 export class ClientAddresses {
   readonly #calls: Calls;
-  /** One list for each open front end. */
+  /** One list per open server. */
   readonly #lists = new Set<readonly string[]>();
 
   constructor(calls: Calls) {
@@ -21,8 +21,8 @@ export class ClientAddresses {
   }
 
   /**
-   * Adds the addresses of a front end. Only valid ones are told, and only the first 16 of all
-   * front ends. Returns a function that removes them.
+   * Adds a server's addresses. Only valid ones are advertised, up to 16 across all servers. Returns
+   * a function that removes them.
    */
   add(addresses: readonly string[]): () => void {
     const list = addresses.filter(isClientAddress);

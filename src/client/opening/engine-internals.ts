@@ -1,6 +1,6 @@
 /**
- * The parts behind an engine of this process. Front ends in this package use them, because they
- * speak packed commands and answers. They are not public. Users have the methods of the engine.
+ * Internals of an in-process engine, for this package's servers, which work directly with packed
+ * commands and responses. Not public API.
  */
 import type { NodePort } from "../../node/context/boundary.ts";
 import type { EngineContext } from "../calls/call-context.ts";
@@ -23,29 +23,26 @@ export interface EngineInternals {
   readonly reads: LocalReads;
   readonly watches: LocalWatches;
   readonly heldLeases: HeldLeases;
-  /** It judges the calls of users in this thread. */
+  /** Authorizes users' calls on this thread. */
   readonly gate: Gate;
-  /** Its locks, jobs and the like. */
+  /** Owns the engine's locks, jobs and similar resources. */
   readonly scope: Scope;
-  /** The addresses at which front ends serve clients of this member. */
+  /** The addresses at which this member serves clients. */
   readonly addresses: ClientAddresses;
-  /** The certificates that the engine shows to members, and its servers to clients. */
+  /** The certificates presented to peers and clients. */
   readonly certificates: Certificates;
-  /**
-   * Makes a port for one more thread (attached-engine.ts). It is undefined if the node has no
-   * thread of its own.
-   */
+  /** Creates a port for an additional thread (attached-engine.ts). Undefined if the node runs inline. */
   readonly attach: NodePort["attach"];
 }
 
 const internals = new WeakMap<Engine, EngineInternals>();
 
-/** The engine calls this once. */
+/** Called once by the engine. */
 export function exposeInternals(engine: Engine, parts: EngineInternals): void {
   internals.set(engine, parts);
 }
 
-/** Returns undefined for anything that is not an embedded engine of this copy of the package. */
+/** Returns undefined unless `engine` is an embedded engine from this copy of the package. */
 export function internalsOf(engine: Engine): EngineInternals | undefined {
   return internals.get(engine);
 }

@@ -1,6 +1,6 @@
 /**
- * Reads from the identity file to which member a data directory belongs, before the engine is
- * opened.
+ * Reads a data directory's identity file to find out which member it belongs to, before the engine
+ * is opened.
  */
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { decodeIdentity } from "../../node/members/identity.ts";
@@ -9,9 +9,7 @@ import { loadIdentity } from "../../storage/identity-file.ts";
 
 export { hasJoined } from "../../node/members/identity.ts";
 
-/**
- * Returns undefined if the directory is new or cannot be read. Opening it then reports the reason.
- */
+/** Returns undefined if the directory is new or unreadable; opening it then reports any error. */
 export function foundedMember(dataDir: string): Identity | undefined {
   if (dataDir === "" || dataDir === "memory:") return undefined;
   try {

@@ -1,7 +1,6 @@
 /**
- * The beginning and the end of every client of a node in this process. A client waits until its
- * node is open. It closes the node in a limited time. If the node's thread ends unexpectedly, it
- * reports that.
+ * Startup and shutdown for clients of an in-process node: waits for the node to open, closes it
+ * within a time limit, and reports an unexpected exit of its thread.
  */
 import { EngineError, fromWire } from "../../errors.ts";
 import type { FromNode, NodePort, ToNode } from "../../node/context/boundary.ts";
@@ -11,23 +10,23 @@ import { linkTls, type LinkCertificate } from "../certificates/link-certificate.
 import type { EngineSettings } from "../options/engine-options.ts";
 import type { EngineStatus } from "../cluster/state-and-members.ts";
 
-/** This much of closeTimeoutMs is reserved for ending a thread that does not end by itself. */
+/** Portion of closeTimeoutMs reserved for terminating a thread that does not exit on its own. */
 const TERMINATE_MS_MAX = 250;
-/** The last lines of the audit log may take this long. */
+/** Time allowed for flushing the audit log. */
 const AUDIT_MS_MAX = 1_000;
 
-/** The message with which a node says that it is open. */
+/** The message that a node sends once it is open. */
 export type Opened = FromNode & { readonly kind: "opened" };
 
-/** The messages that a client gets from its node. */
+/** Receives a node's messages on behalf of a client. */
 export interface Front {
   receive(message: FromNode): void;
   onGone(reason: string | undefined): void;
 }
 
 /**
- * Waits until the node is open, and makes its client. `log` gets the messages of the opening.
- * Rejects as Engine.open does.
+ * Waits for the node to open, then creates its client. `log` receives the startup messages. Rejects
+ * like Engine.open.
  */
 export function openFront<T extends Front>(
   port: NodePort,
@@ -76,9 +75,9 @@ export interface EngineEndOptions {
   readonly port: NodePort;
   readonly context: EngineContext;
   readonly status: EngineStatus;
-  /** Refuses new work. Calls under way are still sent. */
+  /** Rejects new work. In-flight calls are still sent. */
   beginClosing?(): void;
-  /** Ends watches and everything else that is not a call. */
+  /** Closes watches and everything else that is not a call. */
   endStreams(error: EngineError): void;
 }
 
@@ -120,16 +119,16 @@ export class EngineEnd {
     return this.#closing !== undefined;
   }
 
-  /** The node reports that it has ended. */
+  /** Called when the node reports that it has closed. */
   onClosed(): void {
     if (this.#closing === undefined) {
-      // Another thread has closed the engine to which this one is attached.
+      // Another thread closed the engine that this one is attached to.
       this.#gone = true;
       this.close().catch(() => {}); // close() does not reject.
     } else this.#onClosed?.();
   }
 
-  /** The node's thread has ended. */
+  /** Called when the node's thread has exited. */
   onGone(reason: string | undefined): void {
     const { context, status, endStreams } = this.#options;
     this.#gone = true;
@@ -148,7 +147,7 @@ export class EngineEnd {
     endStreams(new EngineError("CLOSED", error.message, {}, { cause: error }));
   }
 
-  /** Settles within closeTimeoutMs, whatever the node does. `spentMs` of it are over already. */
+  /** Settles within closeTimeoutMs, whatever the node does. `spentMs` of that has already elapsed. */
   close(spentMs = 0): Promise<void> {
     this.#closing ??= this.#close(spentMs);
     return this.#closing;
@@ -159,7 +158,7 @@ export class EngineEnd {
     const { calls, clock, settings } = context;
     context.ended = true;
     this.certificates.end();
-    // The calls of this tick must leave before the message that closes the node.
+    // This tick's calls must be sent before the close message.
     calls.flush();
     calls.refuse(new EngineError("CLOSED", "the engine is closed", {}));
     this.#options.beginClosing?.();
@@ -188,8 +187,8 @@ export class EngineEnd {
     );
     endStreams(new EngineError("CLOSED", "the engine is closed", {}));
     status.end();
-    // If a disk hangs in the operating system, the thread that waits for it hangs too, and
-    // terminate() would never settle.
+    // If the disk hangs in the kernel, so does the thread waiting on it, and terminate() never
+    // settles.
     const terminated = port.terminate();
     await new Promise<void>((resolve) => {
       const timer = clock.setTimer(Math.max(0, closeBy - clock.now()), resolve);

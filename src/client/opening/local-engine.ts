@@ -1,7 +1,6 @@
 /**
- * Puts the embedded engine together. There is one object for each kind of call, and all share one
- * boundary to the node. This class passes each message of the node to the object for which it is
- * meant, and closes everything at the end.
+ * Assembles the embedded engine from one object per kind of call, all sharing a single channel to
+ * the node. This class routes the node's messages to those objects and closes them on shutdown.
  */
 import { SharedTableReader } from "../../core/kv/table/shared-reader.ts";
 import { EngineError } from "../../errors.ts";
@@ -64,7 +63,7 @@ import { createUserClient } from "./user-client.ts";
 import { ATTACHMENT_IDS } from "../../node/context/call-ids.ts";
 import { LimitMeters } from "../auth/limit-meters.ts";
 
-/** Waits until the node is open. Rejects as Engine.open does. */
+/** Waits for the node to open. Rejects like Engine.open. */
 export function openLocalEngine(
   port: NodePort,
   clock: Clock,
@@ -77,7 +76,7 @@ export function openLocalEngine(
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addRecipes()
 export interface LocalEngine extends Recipes {}
 
-/** The interface Engine describes the methods. */
+/** See the Engine interface for method documentation. */
 export class LocalEngine extends NodeClient implements Engine {
   readonly maintenance: Maintenance;
   readonly cluster: Cluster;
@@ -151,8 +150,8 @@ export class LocalEngine extends NodeClient implements Engine {
       beginClosing: () => this.#heldLeases.end(),
       endStreams: (reason) => {
         this.#watches.end(reason);
-        // The node can also end without a call of close().
-        this.#scope.close().catch(() => {}); // It does not reject.
+        // The node can also stop without close() being called.
+        this.#scope.close().catch(() => {}); // Never rejects.
       },
     });
     exposeInternals(this, {
@@ -177,7 +176,7 @@ export class LocalEngine extends NodeClient implements Engine {
         this.#context.calls.featureLevel = message.status.members.featureLevel;
         this.#end.certificates.setAuthEnabled(message.status.isAuthEnabled === true);
         const failure = this.#status.onStatus(message.status, this.#end.isClosing);
-        // The node will not tell the watches anything more.
+        // A failed node sends nothing more to watches.
         if (failure !== undefined)
           this.#watches.end(new EngineError("CLOSED", `the node has failed: ${failure.message}`, {}, { cause: failure }));
         return;
@@ -310,7 +309,7 @@ export class LocalEngine extends NodeClient implements Engine {
     const { clock } = this.#context;
     const begunAt = clock.now();
     const recipesClosed = this.#scope.close();
-    // With nothing to wait for, the engine refuses calls from this very tick on.
+    // If there is nothing to wait for, skip the await so that calls are rejected from this tick on.
     if (!this.#scope.isEmpty) await recipesClosed;
     const spentMs = clock.now() - begunAt;
     if (leave && !this.#end.isClosing) await this.#leave();
@@ -322,7 +321,7 @@ export class LocalEngine extends NodeClient implements Engine {
     try {
       await this.cluster.remove(this.memberId, options);
     } catch (error) {
-      // Often the member hears that it was removed before its call is answered.
+      // The member often learns of its removal before the call returns.
       if (EngineError.is(error, "UNAVAILABLE") && error.details.reason === "removed") return;
       this.#status.log("warn", "this member has not left its cluster", { reason: String(error) });
     }

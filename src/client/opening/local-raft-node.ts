@@ -1,4 +1,4 @@
-/** Puts together a node with a state machine of its user, and the client in front of it. */
+/** Assembles the client for a node that runs a custom state machine. */
 import { types } from "node:util";
 import { invalidArgument } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
@@ -17,12 +17,12 @@ import type { Proposed, QueryOptions, RaftNode } from "../raft-node.ts";
 
 const KNOWN_READ: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "stalenessMsMax"]);
 
-/** Waits until the node is open. Rejects as RaftNode.open does. */
+/** Waits for the node to open. Rejects like RaftNode.open. */
 export function openLocalRaftNode(port: NodePort, clock: Clock, settings: EngineSettings): Promise<LocalRaftNode> {
   return openFront(port, (opened) => new LocalRaftNode(port, clock, settings, opened));
 }
 
-/** The interface RaftNode describes the methods. */
+/** See the RaftNode interface for method documentation. */
 export class LocalRaftNode extends NodeClient implements RaftNode, Front {
   readonly #context: EngineContext;
   readonly #status: EngineStatus;

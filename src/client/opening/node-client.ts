@@ -1,6 +1,6 @@
 /**
- * Tells what every client of a node in this process can say about the node: who it is, what state
- * it is in, and who leads. The embedded engine and a node with its user's state machine add their calls.
+ * Base class for clients of an in-process node, exposing its identity, state and leader. The
+ * embedded engine and the custom state machine client add their own calls.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { NodePort } from "../../node/context/boundary.ts";
@@ -10,7 +10,7 @@ import type { EngineStatus } from "../cluster/state-and-members.ts";
 import type { EngineState, LeaderInfo } from "../engine.ts";
 import type { CallOptions, ClusterId } from "../kv.ts";
 
-/** The interfaces Engine and RaftNode describe the methods. */
+/** See the Engine and RaftNode interfaces for method documentation. */
 export abstract class NodeClient {
   readonly name: string;
   readonly #port: NodePort;

@@ -1,7 +1,4 @@
-/**
- * Engine.open starts a node in a thread of its own or in this one, and puts an engine in front of
- * it.
- */
+/** Implements Engine.open: starts a node, on its own thread or inline, and returns an engine backed by it. */
 import { EngineError, asEngineError, invalidArgument, messageOf } from "../../errors.ts";
 import { createNodeClock } from "../../host/node-clock.ts";
 import { checkLinePlace } from "../../host/node-line-output.ts";
@@ -16,10 +13,9 @@ import { replaceRemovedMember } from "./removed-member.ts";
 import { resolveOptions, type EngineOptions, type ResolvedOptions } from "../options/engine-options.ts";
 
 /**
- * Resolves when the data directory is locked and recovered and the node takes part in its cluster.
- * It does not wait for a majority, so three nodes can be opened one after another. Rejects with
- * INVALID_ARGUMENT, IN_USE (for the directory or the port), CORRUPT, INCOMPATIBLE, NO_SPACE or
- * DISK_FAILED.
+ * Resolves once the data directory is locked and recovered and the node is participating in its
+ * cluster. It does not wait for a quorum, so three nodes can be opened sequentially. Rejects with
+ * INVALID_ARGUMENT, IN_USE (directory or port), CORRUPT, INCOMPATIBLE, NO_SPACE or DISK_FAILED.
  */
 export async function openEngine(options: EngineOptions): Promise<Engine> {
   const resolved = resolveOptions(options);
@@ -32,8 +28,8 @@ export async function openEngine(options: EngineOptions): Promise<Engine> {
 }
 
 /**
- * Starts a node, in a thread of its own or in this one. `openMachine` opens its user's state
- * machine in this thread. Rejects as Engine.open does.
+ * Starts a node, on its own thread or inline. `openMachine` opens a custom state machine on this
+ * thread. Rejects like Engine.open.
  */
 export async function openNode(
   { node, thread, workerUrl }: ResolvedOptions,

@@ -1,6 +1,6 @@
 /**
- * RaftNode.open starts a node with a state machine of its user, in a thread of its own or in this
- * one, and puts a client in front of it.
+ * Implements RaftNode.open: starts a node with a custom state machine, on its own thread or inline,
+ * and returns a client for it.
  */
 import { isAbsolute } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -18,17 +18,17 @@ const KNOWN_MODULE: ReadonlySet<string> = new Set(["module", "options"]);
 const KNOWN_LIMITS: ReadonlySet<string> = new Set(["requestBytesMax", "pendingCallsMax"]);
 
 /**
- * Resolves when the data directory is locked and recovered, the machine is restored, and the node
- * takes part in its cluster. It does not wait for a majority. Rejects as Engine.open does. It also
- * rejects with INVALID_ARGUMENT if the machine cannot be opened, and with INTERNAL if the machine
- * does not restore its snapshot.
+ * Resolves once the data directory is locked and recovered, the state machine is restored, and the
+ * node is participating in its cluster. It does not wait for a quorum. Rejects like Engine.open,
+ * and also with INVALID_ARGUMENT if the state machine cannot be opened or INTERNAL if it fails to
+ * restore its snapshot.
  */
 export async function openRaftNode(options: RaftNodeOptions): Promise<RaftNode> {
   const resolved = resolveRaftOptions(options);
   return openLocalRaftNode(await openNode(resolved, resolved.openMachine), createNodeClock(), resolved.settings);
 }
 
-/** Checks the options of RaftNode.open. Throws INVALID_ARGUMENT. */
+/** Validates the options of RaftNode.open. Throws INVALID_ARGUMENT. */
 export function resolveRaftOptions(
   given: RaftNodeOptions,
 ): ResolvedOptions & { readonly openMachine: OpenStateMachine<void> | undefined } {
@@ -44,7 +44,7 @@ export function resolveRaftOptions(
   const node: NodeOptions = {
     ...resolved.node,
     stateMachine: isFunction ? { module: "", options: undefined } : resolveModule(stateMachine),
-    // The machine decides how much it holds.
+    // The state machine enforces its own size limits.
     dataBytesMax: Number.MAX_SAFE_INTEGER,
     keysMax: Number.MAX_SAFE_INTEGER,
   };

@@ -1,4 +1,4 @@
-/** Tests that a new cluster can be made of one member's data, and what it begins with. */
+/** Tests recovering a new cluster from one member's data, and the state that it starts with. */
 import assert from "node:assert/strict";
 import { cpSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -24,7 +24,7 @@ after(() => rmSync(root, { recursive: true }));
 const open = (dataDir: string, options: Partial<EngineOptions> = {}): Promise<Engine> =>
   Engine.open({ dataDir, thread: "inline", ...options });
 
-/** Makes a member with keys, history and a lease. */
+/** Creates a member with keys, history and a lease. */
 async function makeMember(
   dataDir: string,
   options: Partial<EngineOptions> = {},
@@ -47,7 +47,7 @@ const hasCode =
 
 describe("Engine.recover", () => {
   for (const store of ["segments", "memory"] as const) {
-    test(`makes a new cluster with all data and leases, and with higher revisions, of a member with the store ${store}`, async () => {
+    test(`creates a new cluster with all data and leases, and higher revisions, from a member with the store ${store}`, async () => {
       const from = newDirectory();
       const old = await makeMember(from, { store });
       const before = foundedMember(from)!;
@@ -71,7 +71,7 @@ describe("Engine.recover", () => {
     });
   }
 
-  test("loses neither member if it is interrupted: no engine opens in between, and a second call does the rest", async () => {
+  test("loses neither member if interrupted: no engine opens in between, and a second call finishes the job", async () => {
     const made = newDirectory();
     await makeMember(made);
     const { clusterId } = await Engine.recover({ from: made, dataDir: join(made, "recovered") });
@@ -86,7 +86,7 @@ describe("Engine.recover", () => {
       } catch (error) {
         assert.equal((error as Error).message, KILLED);
       }
-      // An opening in between must not harm the files that are there.
+      // Opening in between must not damage the existing files.
       const opening = await open(from).catch((error: unknown) => error);
       if (opening instanceof Error) {
         assert.ok(EngineError.is(opening, "CORRUPT"), String(opening));
@@ -106,7 +106,7 @@ describe("Engine.recover", () => {
     assert.ok(refused >= 2, `${refused} openings were refused`);
   });
 
-  test("needs no other settings afterwards, and empty members of the old list are told to join", async () => {
+  test("needs no configuration change afterward, and empty members of the old list are told to join", async () => {
     const from = newDirectory();
     await makeMember(from);
     await Engine.recover({ from });
@@ -131,7 +131,7 @@ describe("Engine.recover", () => {
     await engine.close();
   });
 
-  test("can leave the old directory as it is, and make the new member in another one", async () => {
+  test("can leave the old directory untouched and create the new member in another", async () => {
     const from = newDirectory();
     const dataDir = newDirectory();
     await makeMember(from);
@@ -149,7 +149,7 @@ describe("Engine.recover", () => {
     }
   });
 
-  test("refuses a directory that is open, one without a member, and one that is not empty", async () => {
+  test("rejects a directory that is in use, has no member, or is not empty", async () => {
     const from = newDirectory();
     const engine = await open(from);
     await assert.rejects(Engine.recover({ from }), hasCode("IN_USE", /in use by this process/));
@@ -166,7 +166,7 @@ describe("Engine.recover", () => {
     await (await open(from)).close();
   });
 
-  test("a copy of the old directory shows how far it is, and the furthest copy is the best", async () => {
+  test("inspecting copies of the old directory shows which is the most up to date", async () => {
     const from = newDirectory();
     const behind = newDirectory();
     const { revision } = await makeMember(from);

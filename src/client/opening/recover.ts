@@ -1,7 +1,8 @@
 /**
- * Engine.recover makes a new cluster of one from the data directory of a member, if the majority of
- * its cluster is lost for good. It reads what the directory holds (node/survivor.ts) and writes a
- * new member that begins with it, as Engine.restore does with a backup. The old files are kept.
+ * Implements Engine.recover, for disaster recovery after permanent quorum loss: creates a new
+ * single-member cluster from a surviving member's data directory. It loads the directory
+ * (node/survivor.ts) and seeds a new member with that state, as Engine.restore does with a backup.
+ * The old files are preserved.
  */
 // oxlint-disable-next-line no-restricted-imports -- there is no node yet, and no thread of a disk
 import { existsSync, rmSync } from "node:fs";
@@ -27,54 +28,53 @@ import { foundedMember } from "./founded-member.ts";
 import { checkNew, letOthersRun, makeMember } from "./restore.ts";
 
 export interface RecoverOptions {
-  /** The data directory of a member that is left. No process may have it open. */
+  /** A surviving member's data directory. It must not be open in any process. */
   readonly from: string | URL;
   /**
-   * The directory of the new member. It must be empty, or not exist. By default the new member
-   * takes the place of the old one in `from`, and the old files are kept in a directory there.
+   * The new member's directory, which must be empty or not exist. By default the new member
+   * replaces the old one in `from`, and the old files are moved to a subdirectory.
    */
   readonly dataDir?: string | URL | undefined;
   readonly signal?: AbortSignal | undefined;
 }
 
 export interface RecoverResult {
-  /** The revision at which the new cluster begins. */
+  /** The new cluster's initial revision. */
   readonly revision: Revision;
   readonly keys: number;
   readonly clusterId: ClusterId;
-  /** The directory that holds the files of the old member. */
+  /** The directory containing the old member's files. */
   readonly kept: string;
 }
 
-/** Describes what a survivor holds, for people who have to choose one. */
+/** Describes a survivor's state, to help an operator choose between survivors. */
 export interface SurvivorReport extends Pick<
   Survivor,
   "identity" | "configuration" | "last" | "stored" | "lastEntryAt" | "keys"
 > {
   readonly directory: string;
   readonly revision: Revision;
-  /** Why another disk is better, even if it is not as far. */
+  /** Why another survivor is preferable, even one with a less up-to-date log. */
   readonly doubt: string | undefined;
 }
 
-/** Is shown the survivor before anything is written. Nothing is, if it answers false or rejects. */
+/** Called with the survivor before anything is written. Returning false or rejecting cancels the recovery. */
 type Confirm = (survivor: SurvivorReport) => Promise<boolean>;
 
 const KNOWN: ReadonlySet<string> = new Set(["from", "dataDir", "signal"]);
-/** The directory in which the new member is made before it takes the place of the old one. */
+/** Staging directory for the new member, before it replaces the old one. */
 const NEXT = "recovered";
 
 /**
- * Rejects with INVALID_ARGUMENT if `from` has no member that has taken part in a cluster, or if
- * `dataDir` is not empty. Rejects with IN_USE if a process has `from` open. Other errors are
- * CORRUPT, INCOMPATIBLE, NO_SPACE, DISK_FAILED and ABORTED. The old member is complete after each
- * of them.
+ * Rejects with INVALID_ARGUMENT if `from` holds no member that has participated in a cluster or if
+ * `dataDir` is not empty, and with IN_USE if `from` is open in a process. Other errors are CORRUPT,
+ * INCOMPATIBLE, NO_SPACE, DISK_FAILED and ABORTED. In every case the old member remains intact.
  */
 export async function recoverEngine(options: RecoverOptions): Promise<RecoverResult> {
   return (await recoverIf(options, () => Promise.resolve(true)))!;
 }
 
-/** Does the same, but asks first. Returns undefined if the answer is no. */
+/** Like recoverEngine(), but calls `confirm` first. Returns undefined if it declines. */
 export async function recoverIf(options: RecoverOptions, confirm: Confirm): Promise<RecoverResult | undefined> {
   if (typeof options !== "object" || options === null) throw invalidArgument("options", "it must be an object with from");
   checkOptions(options, KNOWN, "options");
@@ -91,7 +91,7 @@ export async function recoverIf(options: RecoverOptions, confirm: Confirm): Prom
     if (inPlace && isHalfRecovered(from)) return finish(from, signal);
     const survivor = await read(from, signal);
     if (!(await confirm(reportOf(from, survivor)))) return undefined;
-    // It can only be the rest of a recovery that has changed nothing else yet.
+    // This can only be left over from a recovery that changed nothing else.
     if (inPlace) rmSync(next, { recursive: true, force: true });
     const directory = inPlace ? next : dataDir;
     const { name } = survivor.identity;
@@ -107,32 +107,28 @@ export async function recoverIf(options: RecoverOptions, confirm: Confirm): Prom
   });
 }
 
-/**
- * Reads what a member holds that does not run. Its data do not change. Rejects as recoverEngine().
- */
+/** Inspects a stopped member without changing its data. Rejects like recoverEngine(). */
 export async function inspectSurvivor(from: string | URL, signal?: AbortSignal): Promise<SurvivorReport> {
   const directory = existingDirectory(from);
   return locked(directory, async () => reportOf(directory, await read(directory, signal)));
 }
 
-/**
- * Tells whether the member in a directory was made of a survivor, and has been complete since.
- */
+/** Returns whether the member in a directory was created by a recovery that completed. */
 export function isRecovered(directory: string): boolean {
   return foundedMember(directory)?.restored?.lostCluster !== undefined && !isHalfRecovered(directory);
 }
 
-/** How several survivors of one cluster compare. */
+/** The result of comparing the survivors of one cluster. */
 export interface SurvivorsCompared {
-  /** The one whose log is the furthest (Raft 5.4.1), among those without a doubt if there are any. */
+  /** The survivor with the most up-to-date log (Raft 5.4.1), preferring those without a `doubt`. */
   readonly best: SurvivorReport;
-  /** The voters that are not among the survivors, by name. */
+  /** Voters that are not among the survivors, sorted by name. */
   readonly missing: readonly MemberRecord[];
-  /** It is true if the survivors are a majority. Then their cluster only has to be started. */
+  /** Whether the survivors form a quorum, in which case the cluster only needs to be started. */
   readonly isMajority: boolean;
 }
 
-/** Throws INVALID_ARGUMENT if the survivors are not of one cluster. There must be at least one. */
+/** Requires at least one survivor. Throws INVALID_ARGUMENT if they belong to different clusters. */
 export function compareSurvivors(survivors: readonly SurvivorReport[]): SurvivorsCompared {
   const doubts = ({ doubt }: SurvivorReport): number => (doubt === undefined ? 0 : 1);
   const [best] = survivors.toSorted((a, b) => doubts(a) - doubts(b) || b.last.term - a.last.term || b.last.index - a.last.index);
@@ -188,13 +184,13 @@ function doubtOf({ hasWrongData, removedFrom }: Identity): string | undefined {
   return removedFrom === undefined ? undefined : "its cluster has removed it";
 }
 
-/** Tells whether the new identity is in its place, and other files may not be. */
+/** Returns whether the new identity is installed while other files may not be yet. */
 function isHalfRecovered(directory: string): boolean {
   const { phase, restored } = foundedMember(directory) ?? {};
   return phase === "pending" && restored?.lostCluster !== undefined && existsSync(join(directory, NEXT));
 }
 
-/** Returns where the old files are. */
+/** Swaps in the new member and returns the location of the old files. */
 function replace(directory: string): string {
   const next = join(directory, NEXT);
   const { clusterId } = foundedMember(existsSync(join(next, "identity")) ? next : directory)!;
@@ -203,7 +199,7 @@ function replace(directory: string): string {
   return kept;
 }
 
-/** Does the rest of a recovery that a crash has interrupted. */
+/** Completes a recovery that was interrupted by a crash. */
 async function finish(directory: string, signal: AbortSignal | undefined): Promise<RecoverResult> {
   const kept = replace(directory);
   const { kv, keys, identity } = await read(directory, signal);

@@ -1,6 +1,6 @@
 /**
- * Lets a node begin anew in the directory of a member that its cluster has removed. The member has
- * written that down (node.ts), together with whom to ask. Its files are kept.
+ * Lets a node start afresh in the directory of a member that was removed from its cluster. That
+ * member recorded its removal and whom to contact (node.ts). Its files are preserved.
  */
 import { join } from "node:path";
 import { FileError } from "../../host/file-system.ts";
@@ -16,8 +16,8 @@ import { diskError } from "../../storage/storage-failure.ts";
 import { foundedMember } from "./founded-member.ts";
 
 /**
- * Does nothing if there is no such member in the directory, or if the options do not let it come
- * back. Rejects with IN_USE or DISK_FAILED.
+ * No-op unless the directory holds a removed member and the options allow it to rejoin. Rejects
+ * with IN_USE or DISK_FAILED.
  */
 export async function replaceRemovedMember({ directory, replacesLostDisk, peer, waitForDirMs }: NodeOptions): Promise<void> {
   if (directory === undefined || !replacesLostDisk || peer === undefined || !isRemoved(foundedMember(directory))) return;
@@ -25,7 +25,7 @@ export async function replaceRemovedMember({ directory, replacesLostDisk, peer, 
   const lock = await lockDataDirectory(directory, random, waitForDirMs);
   try {
     const old = foundedMember(directory);
-    // Another process may have done it while this one waited for the directory.
+    // Another process may have done this while we waited for the lock.
     if (!isRemoved(old)) return;
     const identity = { ...joiningIdentity(old, random), removedFrom: old.removedFrom };
     const kept = join(directory, `removed-${old.memberId}`);
@@ -37,7 +37,7 @@ export async function replaceRemovedMember({ directory, replacesLostDisk, peer, 
   }
 }
 
-/** Tells whether the cluster has removed the member of a directory, and it has not come back yet. */
+/** Returns whether the member was removed from its cluster and has not rejoined yet. */
 export function isRemoved(identity: Identity | undefined): identity is Identity {
   return identity?.phase === "active" && identity.removedFrom !== undefined;
 }

@@ -1,8 +1,7 @@
 /**
- * Engine.restore makes a new data directory from a backup. It first reads and verifies the whole
- * backup, in the memory of this process. Only then it writes to the disk. All the work is done in
- * short steps in the caller's thread, also the file calls. If it fails or is aborted, it removes
- * what it has made.
+ * Implements Engine.restore: creates a new data directory from a backup. The whole backup is loaded
+ * into memory and verified before anything is written to disk. All work, including file I/O, runs
+ * in short steps on the caller's thread. On failure or abort, everything it created is removed.
  */
 // oxlint-disable-next-line no-restricted-imports -- there is no node yet, and no thread of a disk
 import { lstatSync, readdirSync, rmSync, type Stats } from "node:fs";
@@ -24,22 +23,22 @@ import { resolveDirectory } from "../options/engine-options.ts";
 import type { Revision } from "../kv.ts";
 
 export interface RestoreOptions {
-  /** The bytes of the backup, in pieces of any length, such as `createReadStream(file)`. */
+  /** The backup, in chunks of any size, such as `createReadStream(file)`. */
   readonly from: AsyncIterable<Uint8Array>;
-  /** The new directory. It must be empty, or not exist. */
+  /** The new data directory, which must be empty or not exist. */
   readonly dataDir: string | URL;
   /**
-   * The members of the new cluster. Give the same list to each, and restore the same file on each.
-   * The cluster is founded when all are open. The default is a cluster of this node alone.
+   * The initial members of the new cluster. Restore the same file with the same list on each; the
+   * cluster bootstraps once all are open. Defaults to a single-member cluster.
    */
   readonly bootstrap?: Readonly<Record<string, string>> | undefined;
-  /** The name of this member. It is required with `bootstrap`. The default is the host's name. */
+  /** This member's name. Required with `bootstrap`, and otherwise defaults to the hostname. */
   readonly name?: string | undefined;
   /**
-   * Raises the revision by this number, and drops all history. The default is 1,000,000,000. It
-   * must exceed the number of writes since the backup. Then no token of a lock is given twice, and
-   * a client that has seen later revisions of the old cluster gets COMPACTED. With 0, the history
-   * in the backup stays, and new revisions follow it.
+   * Advances the revision by this amount and discards all history. Defaults to 1,000,000,000. It
+   * must exceed the number of writes since the backup, so that no fencing token is reissued and
+   * clients that saw later revisions in the old cluster get COMPACTED. With 0, the backup's history
+   * is kept and new revisions continue from it.
    */
   readonly bumpRevision?: number | undefined;
   readonly signal?: AbortSignal | undefined;
@@ -54,9 +53,9 @@ const clock: Clock = createNodeClock();
 const KNOWN: ReadonlySet<string> = new Set(["from", "dataDir", "bootstrap", "name", "bumpRevision", "signal"]);
 
 /**
- * Rejects with CORRUPT (with the offset in the backup) or INCOMPATIBLE for the backup, and with
- * INVALID_ARGUMENT if the directory is not empty. Other errors are IN_USE, NO_SPACE, DISK_FAILED
- * and ABORTED, and whatever `from` throws. It leaves nothing behind then.
+ * Rejects with CORRUPT (including the offset) or INCOMPATIBLE for a bad backup, and with
+ * INVALID_ARGUMENT if the directory is not empty. Other errors are IN_USE, NO_SPACE, DISK_FAILED,
+ * ABORTED and anything `from` throws. Leaves nothing behind on failure.
  */
 export async function restoreEngine(options: RestoreOptions): Promise<RestoreResult> {
   const { from, name, bootstrap, directory, bumpRevision, signal } = checkRestore(options);
@@ -67,22 +66,19 @@ export async function restoreEngine(options: RestoreOptions): Promise<RestoreRes
   return { revision, keys: backup.keys };
 }
 
-/**
- * Makes a new data directory, and returns the revision that the data have in it. If it fails, it
- * leaves nothing behind.
- */
+/** Creates a new data directory and returns its revision. Leaves nothing behind on failure. */
 export async function makeMember(directory: string, member: NewMember): Promise<Revision> {
   const wasThere = checkNew(directory);
   try {
     return await write(directory, member);
   } catch (error) {
-    // The directory belongs to another process or another call, so its files must stay.
+    // On IN_USE the directory belongs to another process or call, so leave its files alone.
     if (!EngineError.is(error, "IN_USE")) removeMade(directory, wasThere);
     throw asEngineError(error);
   }
 }
 
-/** Reads a backup to its end, and returns what it contains. Rejects as restoring it would. */
+/** Reads a whole backup and describes its contents. Rejects as a restore would. */
 export async function inspectBackup(
   from: AsyncIterable<Uint8Array>,
   signal?: AbortSignal,
@@ -97,7 +93,7 @@ async function loadWithin(from: AsyncIterable<Uint8Array>, signal: AbortSignal |
   const stop = new Promise<never>((_, reject) => {
     onAbort = (): void => reject(aborted(signal!, false));
   });
-  stop.catch(() => {}); // The reader of the bytes reports the error.
+  stop.catch(() => {}); // The backup reader reports the error.
   if (signal !== undefined) onAbortOf(signal, onAbort);
   try {
     return await loadBackup(from, { random: createNodeRandom(), pause: () => letOthersRun(signal), stop });
@@ -106,7 +102,7 @@ async function loadWithin(from: AsyncIterable<Uint8Array>, signal: AbortSignal |
   }
 }
 
-/** Lets other work of this thread go on. Rejects with ABORTED. */
+/** Yields to the event loop. Rejects with ABORTED. */
 export async function letOthersRun(signal: AbortSignal | undefined): Promise<void> {
   await new Promise<void>((resolve) => clock.defer(resolve));
   if (signal?.aborted === true) throw aborted(signal, false);
@@ -133,7 +129,7 @@ function checkRestore(options: RestoreOptions): CheckedRestore {
   const directory = resolveDirectory(options.dataDir);
   if (directory === undefined) throw invalidArgument("dataDir", '"memory:" would keep nothing of it');
   const bootstrap = options.bootstrap === undefined ? undefined : { ...options.bootstrap };
-  // Opening the member will check that it listens at the address in the list.
+  // The listen address is checked against the list later, when the member is opened.
   const address = bootstrap?.[name ?? ""] ?? "";
   if (bootstrap !== undefined)
     checkBootstrap(bootstrap, { name, peer: { listen: address, advertise: address, isAdvertised: true, tls: undefined } });
@@ -169,16 +165,13 @@ async function write(directory: string, { signal, ...member }: NewMember): Promi
   }
 }
 
-/**
- * Removes everything in the directory. All of it was made here, because the directory was empty
- * and then locked.
- */
+/** Removes everything in the directory. It is all ours, because the directory was empty and then locked. */
 function removeMade(directory: string, wasThere: boolean): void {
   try {
     if (!wasThere) return rmSync(directory, { recursive: true, force: true });
     for (const name of readdirSync(directory)) rmSync(join(directory, name), { recursive: true, force: true });
   } catch {
-    // The disk has failed. An opening will refuse the files that are left. The caller gets the
-    // error that came first.
+    // The disk has failed. Opening will reject the leftover files, and the caller gets the original
+    // error.
   }
 }

@@ -11,7 +11,7 @@ import { internalsOf } from "./engine-internals.ts";
 
 const DENIED = { code: "PERMISSION_DENIED", mayHaveApplied: false };
 
-/** Adds the user u, who may read "r/", write "w/", and do both with "rw/". */
+/** Adds the user u, with read permission on "r/", write on "w/", and both on "rw/". */
 async function addUser({ auth }: Client): Promise<void> {
   const permissions = [
     { access: "read", target: { prefix: "r/" } },
@@ -42,7 +42,7 @@ async function all<T>(source: AsyncIterable<T>): Promise<T[]> {
   return elements;
 }
 
-test("a user's client reads and writes only what its roles allow, although auth is off", async (t) => {
+test("a user's client is restricted by its roles even while auth is disabled", async (t) => {
   const { engine, user } = await open(t);
   await Promise.all([engine.put("r/a", "1"), engine.put("secret", "2"), user.put("w/a", "3"), user.increment("rw/n")]);
   assert.equal((await user.get("r/a", { consistency: "eventual" }))?.text(), "1");
@@ -78,14 +78,14 @@ test("a user's client reads and writes only what its roles allow, although auth 
   assert.equal((await user.maintenance.status()).revision, 5);
 });
 
-test("a write is judged by the rights at its place in the log", async (t) => {
+test("a write is authorized against the permissions at its log position", async (t) => {
   const { engine, user } = await open(t);
   const [before, , after] = [user.put("w/a", "1"), engine.auth.revokeRole("u", "team"), user.put("w/a", "2")];
   await Promise.all([before, assert.rejects(after, DENIED)]);
   assert.equal((await engine.get("w/a"))?.text(), "1");
 });
 
-test("a watch gets the write that follows it at once, and ends before the first event behind a revocation", async (t) => {
+test("a watch receives the write right after it, and ends before the first event after a revocation", async (t) => {
   const { engine, user } = await open(t);
   const events = user.watch({ prefix: "r/" })[Symbol.asyncIterator]();
   await engine.put("r/a", "1");
@@ -95,7 +95,7 @@ test("a watch gets the write that follows it at once, and ends before the first 
   await next;
 });
 
-test("a watch that is denied never reaches the node, and one whose right was granted elsewhere does", async (t) => {
+test("a denied watch never reaches the node, but one permitted through another member does", async (t) => {
   const cluster = await openCluster(t);
   const leader = await cluster.leader();
   const follower = cluster.engines.find((engine) => !engine.isLeader())!;
@@ -110,7 +110,7 @@ test("a watch that is denied never reaches the node, and one whose right was gra
   assert.match(await follower.metrics(), /^etcd_debugging_mvcc_watcher_total 1$/m);
 });
 
-test("a lease is judged by all of its keys, also when it has many", async (t) => {
+test("a lease is authorized against all of its keys, however many", async (t) => {
   const { engine, user } = await open(t);
   const lease = await user.lease({ ttlMs: 60_000, keepAlive: false });
   await Promise.all(Array.from({ length: 3_000 }, (_, at) => user.put(`rw/${at}`, "", { lease })));
@@ -124,7 +124,7 @@ test("a lease is judged by all of its keys, also when it has many", async (t) =>
   await user.leases.revoke(lease.id);
 });
 
-test("a holder loses its lock and its lease with its right, and keeps its other leases", async (t) => {
+test("a holder whose permission is revoked loses its lock and that lease, but keeps its other leases", async (t) => {
   const cluster = await openCluster(t);
   const engine = cluster.engine("n2");
   const user = engine.as("u");
@@ -137,7 +137,7 @@ test("a holder loses its lock and its lease with its right, and keeps its other 
   assert.equal(await engine.count({ prefix: "rw/" }), 0);
 });
 
-test("closing a user's client ends what it made, and nothing else", async (t) => {
+test("closing a user's client closes only what it created", async (t) => {
   const { engine, user } = await open(t);
   const [lock, lease] = await Promise.all([user.lock("rw/lock"), user.lease({ ttlMs: 1_000 })]);
   const watched = assert.rejects(all(user.watch("r/a")), { code: "CLOSED" });
@@ -147,7 +147,7 @@ test("closing a user's client ends what it made, and nothing else", async (t) =>
   assert.equal(await engine.as("u").count({ prefix: "rw/" }), 0);
 });
 
-test("a right that was granted through another member holds at once", async (t) => {
+test("a permission granted through another member takes effect immediately", async (t) => {
   const cluster = await openCluster(t);
   const leader = await cluster.leader();
   const follower = cluster.engines.find((engine) => !engine.isLeader())!;
@@ -157,7 +157,7 @@ test("a right that was granted through another member holds at once", async (t) 
   await follower.as("u").get("new", { consistency: "eventual" });
 });
 
-test("a member without a majority refuses users after ten seconds, and serves its application", async (t) => {
+test("a member without a quorum rejects users after ten seconds, but still serves its application", async (t) => {
   const cluster = await openCluster(t);
   const engine = cluster.engine("n3");
   const read = (): Promise<unknown> => engine.as("u").get("r/a", { consistency: "eventual" });
@@ -175,7 +175,7 @@ test("a member without a majority refuses users after ten seconds, and serves it
   await read();
 });
 
-test("a restart and a restored backup keep users, roles and authors", async (t) => {
+test("users, roles and authors survive a restart and a restore", async (t) => {
   const directory = mkdtempSync(join(tmpdir(), "d-engine-"));
   t.after(() => rmSync(directory, { recursive: true }));
   const first = await Engine.open({ dataDir: join(directory, "first") });

@@ -17,12 +17,12 @@ async function openCluster(t: TestContext, options: TestClusterOptions = {}): Pr
   t.after(() => cluster.close());
   const engine = await cluster.leader();
   await addUsers(engine);
-  // The first call of a user fetches the accounts for this thread.
+  // A user's first call loads the auth cache for this thread.
   await engine.as("u").get("t/a");
   return { cluster, engine };
 }
 
-/** Resolves with "ok" or the code of the error for each call. */
+/** Resolves with "ok" or the error code for each call. */
 function outcomesOf(calls: readonly Promise<unknown>[]): Promise<string[]> {
   return Promise.all(
     calls.map((call) =>
@@ -34,7 +34,7 @@ function outcomesOf(calls: readonly Promise<unknown>[]): Promise<string[]> {
   );
 }
 
-test("a prefix limits everybody, a user only itself, and all members count the same", async (t) => {
+test("a prefix limit applies to everyone and a user limit to that user, and all members agree on usage", async (t) => {
   const { cluster, engine } = await openCluster(t);
   await engine.put("t/old", "12345");
   await engine.auth.setLimits({ prefix: "t/" }, { keysMax: 3 });
@@ -67,7 +67,7 @@ test("a prefix limits everybody, a user only itself, and all members count the s
   await engine.put("t/c", "");
 });
 
-test("only administrators set limits and see those of others", async (t) => {
+test("only administrators can set limits or see those of others", async (t) => {
   const { engine } = await openCluster(t);
   for (const of of [{ user: "u" }, { user: "v" }, { prefix: "t/secret" }])
     await engine.as("root").auth.setLimits(of, { keysMax: 1 });
@@ -89,7 +89,7 @@ test("only administrators set limits and see those of others", async (t) => {
     await assert.rejects(engine.auth.setLimits(of as never, limits as never), { code: "INVALID_ARGUMENT" });
 });
 
-test("a user that has used up its operations is told when to try again, and can still delete and renew", async (t) => {
+test("a rate-limited user is told when to retry, and can still delete and renew", async (t) => {
   const { cluster, engine } = await openCluster(t);
   await engine.auth.setLimits({ user: "u" }, { operationsPerSecondMax: 4 });
   const user = engine.as("u");
@@ -118,7 +118,7 @@ test("a user that has used up its operations is told when to try again, and can 
   assert.deepEqual([used.operations, used.refusedOperations], [6, 6]);
 });
 
-test("a call that is denied, or reads more than a prefix, uses up nothing of that prefix", async (t) => {
+test("a call that is denied or reads beyond a prefix consumes none of that prefix's budget", async (t) => {
   const { engine } = await openCluster(t);
   await engine.auth.setLimits({ prefix: "t/a/" }, { operationsPerSecondMax: 1 });
   const [user, stranger] = [engine.as("u"), engine.as("stranger")];
@@ -132,7 +132,7 @@ test("a call that is denied, or reads more than a prefix, uses up nothing of tha
   ]);
 });
 
-test("a refused write of a remote client does not fail the others of its batch", async (t) => {
+test("a remote client's rejected write does not fail the rest of its batch", async (t) => {
   const { cluster, engine } = await openCluster(t);
   await engine.auth.setLimits({ prefix: "t/" }, { operationsPerSecondMax: 2 });
   const client = await cluster.connect();
@@ -152,7 +152,7 @@ test("a refused write of a remote client does not fail the others of its batch",
   assert.equal((await client.auth.limits())[0]!.used.refusedOperations, 2);
 });
 
-test("watches and operations count for all threads of a member, also watches that are older than the limit", async (t) => {
+test("watches and operations are counted across a member's threads, including watches that predate the limit", async (t) => {
   const engine = await Engine.open({ dataDir: "memory:" });
   t.after(() => engine.close());
   const other = await attachEngine(createEngineHandle(engine));
@@ -173,7 +173,7 @@ test("watches and operations count for all threads of a member, also watches tha
   assert.deepEqual(await outcomesOf([engine.as("u").put("t/a", ""), other.as("u").put("t/a", "")]), ["ok", "OVERLOADED"]);
 });
 
-test("while users fill pendingCallsMax, renewals, status, the gate and administrators get through", async (t) => {
+test("renewals, status, the auth cache and administrators get through while users exhaust pendingCallsMax", async (t) => {
   const { cluster, engine } = await openCluster(t, { engine: { limits: { pendingCallsMax: 10 } } });
   const user = engine.as("u");
   const lease = await user.lease({ ttlMs: 60_000, keepAlive: false });
@@ -183,7 +183,7 @@ test("while users fill pendingCallsMax, renewals, status, the gate and administr
   await cluster.clock.advance(STALE_MS_MAX + 2_000);
   await assert.rejects(user.put("t/a", ""), { details: { limit: "pendingCallsMax", max: 10, retryAfterMs: 50 } });
   await assert.rejects(user.auth.deleteUser("v"), { code: "OVERLOADED" });
-  // The watch would have ended if the gate had not reached the leader.
+  // The watch would have been canceled if the auth cache had not reached the leader.
   await watch.requestProgress();
   const asking = outcomesOf(Array.from({ length: 1_100 }, () => user.maintenance.status()));
   const renewing = outcomesOf(Array.from({ length: 1_100 }, () => user.leases.renew(lease.id)));

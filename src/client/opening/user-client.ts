@@ -1,7 +1,7 @@
 /**
- * Puts together a client that has only the rights of one caller. It is made of the engine's own parts,
- * which send their calls through UserCalls. It holds nothing until it is used, so it can be made for
- * each request and needs no closing.
+ * Assembles a client restricted to one caller's permissions. It reuses the engine's components,
+ * with calls routed through UserCalls. It holds no resources until used, so it can be created per
+ * request and need not be closed.
  */
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { AuthCalls } from "../auth/auth-calls.ts";
@@ -23,7 +23,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
   const { context: own, gate, status, watches, scope: parent, heldLeases } = internalsOf(engine)!;
   const context = userContext(own, gate, caller);
   const { calls } = context;
-  // Without shared memory, every read goes to the node, and so comes in order with changes of rights.
+  // Without shared memory, every read goes to the node and is thus ordered with permission changes.
   const reads = new LocalReads(context, undefined);
   const writes = new LocalWrites(context);
   const transactions = new LocalTransactions(context);
@@ -52,7 +52,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
     auth: new AuthCalls(context, parent.host.random),
     maintenance: new LocalMaintenance(context, status),
     cluster: new ClusterCalls(context, () => status.members.value, parent.host.random),
-    // Every user may see the members.
+    // Every user may list the members.
     members: (options) => engine.members(options),
     watchMembers: (options) => engine.watchMembers(options),
     close,

@@ -1,6 +1,6 @@
 /**
- * Tests founding lists, addresses and directories that do not fit together, and the log of a
- * member that waits for others.
+ * Tests inconsistent bootstrap lists, addresses and directories, and what a member logs while
+ * waiting for its peers.
  */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -36,7 +36,7 @@ function resolving(listen: string, advertise: string | undefined, own: string): 
     });
 }
 
-test("a member whose address differs from its own entry in bootstrap is refused, and the error says what to change", () => {
+test("a member whose address differs from its bootstrap entry is rejected, and the error says what to change", () => {
   assert.throws(
     resolving("10.0.0.1:2381", undefined, list.n1),
     isInvalid("peer.listen", /10\.0\.0\.1:2381 is not where .* n1 is found, 10\.0\.0\.1:2380/),
@@ -51,7 +51,7 @@ test("a member whose address differs from its own entry in bootstrap is refused,
   );
 });
 
-test("a member may listen at its address in bootstrap, at a wildcard, or at an address to which a host name may resolve", () => {
+test("a member can listen on its bootstrap address, a wildcard, or an address that a host name may resolve to", () => {
   resolving("10.0.0.1:2380", undefined, list.n1)();
   resolving("0.0.0.0:9999", "10.0.0.1:2380", list.n1)();
   resolving("10.0.0.1:2380", undefined, "db-1.example:2380")();
@@ -59,7 +59,7 @@ test("a member may listen at its address in bootstrap, at a wildcard, or at an a
   resolving("0.0.0.0:2380", "DB-1.example:2380", "db-1.example:2380")();
 });
 
-test("an error about an option of a wrong type says what the value is", () => {
+test("an error for an option of the wrong type describes the value", () => {
   const given = (options: object) => () => resolveOptions({ dataDir: "memory:", ...options } as EngineOptions);
   assert.throws(
     given({ bootstrap: ["10.0.0.1:2380"] }),
@@ -73,7 +73,7 @@ test("an error about an option of a wrong type says what the value is", () => {
   assert.throws(given({ name: [] }), isInvalid("name", /not an array/));
 });
 
-test("a dataDir that is a file is refused", async () => {
+test("a dataDir that is a file is rejected", async () => {
   const file = join(directory, "file");
   writeFileSync(file, "");
   for (const dataDir of [file, pathToFileURL(file)]) {
@@ -83,7 +83,7 @@ test("a dataDir that is a file is refused", async () => {
   await assert.rejects(openEngine({ dataDir: join(file, "below") }), isInvalid("dataDir", /lies below a file/));
 });
 
-test("the error for an invalid ttlMs names the value", async () => {
+test("the error for an invalid ttlMs includes the value", async () => {
   const engine = await openEngine({ dataDir: "memory:", thread: "inline" });
   await assert.rejects(
     engine.put("a", "1", { ttlMs: 0 }),
@@ -94,7 +94,7 @@ test("the error for an invalid ttlMs names the value", async () => {
   await engine.close();
 });
 
-test("a read that waits in vain for a revision rejects with an error that names this revision and the node's own", async () => {
+test("a read that times out waiting for a revision reports that revision and the node's own", async () => {
   const engine = await openEngine({ dataDir: "memory:", thread: "inline" });
   const { revision } = await engine.put("a", "1");
   for (const consistency of ["linearizable", "eventual"] as const) {
@@ -108,7 +108,7 @@ test("a read that waits in vain for a revision rejects with an error that names 
   await engine.close();
 });
 
-/** Resolves with the first record of the log that fits. */
+/** Resolves with the first matching log record. */
 function logUntil(fits: (record: LogRecord) => boolean): {
   readonly log: (record: LogRecord) => void;
   readonly found: Promise<LogRecord>;
@@ -123,7 +123,7 @@ function logUntil(fits: (record: LogRecord) => boolean): {
   };
 }
 
-test("a member that listens for others and founds a cluster of one warns about that once", async () => {
+test("a member that listens for peers warns once when it bootstraps a single-member cluster", async () => {
   const records: LogRecord[] = [];
   const dataDir = join(directory, "alone");
   const open = (): ReturnType<typeof openEngine> =>
@@ -141,7 +141,7 @@ test("a member that listens for others and founds a cluster of one warns about t
   assert.equal(warnings().length, 1);
 });
 
-test("members with different bootstrap lists both warn, and name both lists", async () => {
+test("members with different bootstrap lists both warn and print both lists", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const { n1, n2, n3 } = cluster.bootstrap as { n1: string; n2: string; n3: string };
   const told = (record: LogRecord): boolean =>

@@ -1,6 +1,6 @@
 /**
- * Checks the founding list against the other options of this member. A difference between the
- * lists of two members cannot be found here. Members that wait for each other find it, and log it
+ * Validates the bootstrap list against this member's other options. Mismatched lists on different
+ * members cannot be detected here; the members detect and log that while waiting for each other
  * (node/members/founding-report.ts).
  */
 import { isIP } from "node:net";
@@ -70,10 +70,7 @@ export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, own:
   if (peer !== undefined) checkOwnAddress({ name, address: bootstrap[name] ?? "", peer });
 }
 
-/**
- * The others connect to the address in the list. If the member listened elsewhere, it would wait
- * for them for ever.
- */
+/** Peers dial the address in the list, so a member that listened elsewhere would wait for them forever. */
 function checkOwnAddress(own: { readonly name: string; readonly address: string; readonly peer: PeerListener }): void {
   const { name, address, peer } = own;
   const { isAdvertised } = peer;
@@ -98,7 +95,7 @@ function isEqual(one: MemberPlace, other: MemberPlace): boolean {
   return formatMemberPlaces([one]) === formatMemberPlaces([other]);
 }
 
-/** Says whether two places may be the same. A host name may stand for any IP address. */
+/** Returns whether two addresses may be the same. A hostname may resolve to any IP address. */
 function mayBeOne(one: MemberPlace, other: MemberPlace): boolean {
   if (isEqual(one, other)) return true;
   if ("path" in one || "path" in other || one.port !== other.port) return false;

@@ -1,4 +1,4 @@
-/** The options of Engine.open: their types, their checks and their defaults. */
+/** Types, validation and defaults for the options of Engine.open. */
 import { SNAPSHOT_LOG_BYTES } from "../../node/stored/snapshots.ts";
 import { existsSync, readFileSync, statSync, type Stats } from "node:fs";
 import { hostname } from "node:os";
@@ -25,42 +25,42 @@ import { resolveStore } from "./store-option.ts";
 
 export interface PeerOptions {
   /**
-   * Where this node listens for other members, such as "0.0.0.0:2380", or "unix:PATH" for a socket
-   * in the file system, in clear text. There may be several with commas between them, also in
-   * `advertise` and `bootstrap`. The others try one after the other.
+   * The address to listen on for peer connections, such as "0.0.0.0:2380", or "unix:PATH" for an
+   * unencrypted Unix socket. Like `advertise` and `bootstrap`, it accepts a comma-separated list,
+   * which peers try in order.
    */
   readonly listen: string;
   /**
-   * Where the others reach this node. The default is `listen`. It is required if `listen` is a
-   * wildcard.
+   * The address that peers use to reach this node. Defaults to `listen`, and is required if that is
+   * a wildcard address.
    */
   readonly advertise?: string | undefined;
   /**
-   * The certificates of the links. Anybody who is let in at this port can rewrite the log. So
-   * beyond loopback it needs `tls`, `joinKey` or `insecure`.
+   * TLS for peer connections. Anyone admitted on this port can rewrite the log, so listening beyond
+   * loopback requires `tls`, `joinKey` or `insecure`.
    */
   readonly tls?: TlsOptions | undefined;
   /**
-   * A random secret of at least 32 characters that all members share, in place of `tls`. It
-   * encrypts the links, and only nodes that have it can connect or join. If it is a list, the
-   * member shows the first key and accepts all.
+   * An alternative to `tls`: a random secret of at least 32 characters, shared by all members. It
+   * encrypts peer connections, and only nodes that have it can connect or join. Given a list, the
+   * member presents the first key and accepts any of them.
    */
   readonly joinKey?: string | readonly string[] | undefined;
   readonly insecure?: true | undefined;
   /**
-   * When a voter has not answered the leader for this many milliseconds, a learner that has caught
-   * up votes in its place, and the voter becomes a learner. The default is 600,000, which is ten
-   * minutes. Infinity means never. The leader's option decides.
+   * A voter that the leader cannot reach for this many milliseconds is demoted and replaced by a
+   * caught-up learner. Defaults to 600,000 (ten minutes); Infinity disables it. The leader's
+   * setting applies.
    */
   readonly replaceAfterMs?: number | undefined;
   /**
-   * A learner that has not answered the leader for this many milliseconds is removed for good. The
-   * default is 86,400,000, which is a day. Infinity means never. The leader's option decides.
+   * A learner that the leader cannot reach for this many milliseconds is permanently removed.
+   * Defaults to 86,400,000 (one day); Infinity disables it. The leader's setting applies.
    */
   readonly removeAfterMs?: number | undefined;
   /**
-   * Leadership moves to the voter with the highest priority that is connected and has caught up. From
-   * 0, which is the default, to 100.
+   * Leadership priority, from 0 (the default) to 100. Leadership is transferred to the connected,
+   * caught-up voter with the highest priority.
    */
   readonly priority?: number | undefined;
 }
@@ -72,7 +72,7 @@ export interface LogRecord {
 }
 
 export interface HistoryOptions {
-  /** Keeps what is younger than this many milliseconds. Infinity means that age does not count. */
+  /** Retains history newer than this many milliseconds. With Infinity, age is ignored. */
   readonly ms?: number | undefined;
   readonly revisionsMin?: number | undefined;
   readonly revisionsMax?: number | undefined;
@@ -88,53 +88,43 @@ export interface LimitOptions {
    * checks its own callers' writes against its own limit.
    */
   readonly dataBytesMax?: number | undefined;
-  /**
-   * How many keys there may be. The default is 16,777,216, which is also the largest value. Give
-   * all members the same.
-   */
+  /** Maximum number of keys. The default and maximum is 16,777,216. Use the same value on all members. */
   readonly keysMax?: number | undefined;
-  /**
-   * How many bytes one request may have, with its keys and values. The default is 1.5 MiB, and 16
-   * MiB is the most.
-   */
+  /** Maximum request size in bytes, including keys and values. Defaults to 1.5 MiB; at most 16 MiB. */
   readonly requestBytesMax?: number | undefined;
-  /**
-   * How many calls may wait for their answers. One more is refused with OVERLOADED. The default is
-   * 100,000.
-   */
+  /** Maximum number of in-flight calls. Additional calls reject with OVERLOADED. Defaults to 100,000. */
   readonly pendingCallsMax?: number | undefined;
   /**
-   * How many watches there may be. The default is one for each 64 KiB that this process may use,
-   * from 1,000 to 1,000,000. The log warns at 80 %.
+   * Maximum number of watches. Defaults to one per 64 KiB of the process's available memory,
+   * clamped to between 1,000 and 1,000,000. A warning is logged at 80%.
    */
   readonly watchersMax?: number | undefined;
   /**
-   * How many comparisons a transaction may have, and how many operations each of its branches. The
-   * default is 128, and 10,000 is the most.
+   * Maximum number of comparisons in a transaction, and of operations in each branch. Defaults to
+   * 128; at most 10,000.
    */
   readonly txnOpsMax?: number | undefined;
 }
 
 export interface EngineOptions {
   /**
-   * The data directory. It is made if it does not exist, and locked while it is open. IN_USE names
-   * the process that has it. "memory:" keeps nothing, which is for tests.
+   * The data directory, created if missing and locked while open. IN_USE names the process that
+   * holds the lock. "memory:" persists nothing and is meant for tests.
    */
   readonly dataDir: string | URL;
   /**
-   * How long to wait for another process that still has the directory open. The default is 0,
-   * which means IN_USE at once.
+   * How long to wait for another process to release the directory. Defaults to 0, which fails
+   * immediately with IN_USE.
    */
   readonly waitForDirMs?: number | undefined;
-  /** The name of this member, which is kept with its data. The default is the host's name. */
+  /** This member's name, which is stored with its data. Defaults to the hostname. */
   readonly name?: string | undefined;
-  /** Without this option, the node listens nowhere and is a cluster of one. */
+  /** If omitted, the node has no peer listener and forms a single-member cluster. */
   readonly peer?: PeerOptions | undefined;
   /**
-   * The members of a new cluster with their addresses: { n1: "10.0.0.1:2380", ... }. Give the same
-   * list to each. All of them must be up once, when the cluster is founded. When it exists, the
-   * option may be given again or left out. Without it, a new data directory begins a cluster of
-   * this node alone.
+   * The initial members of a new cluster and their addresses: { n1: "10.0.0.1:2380", ... }. Pass
+   * the same list to each. All of them must be up for the initial bootstrap; afterward the option
+   * may be kept or omitted. Without it, a new data directory starts a single-member cluster.
    */
   readonly bootstrap?: Readonly<Record<string, string>> | undefined;
   /**
@@ -144,76 +134,68 @@ export interface EngineOptions {
    */
   readonly bootstrapToken?: string | undefined;
   /**
-   * The addresses of members ("host:port"), whose cluster a node with a new data directory joins.
-   * One that can be reached is enough. The node receives all data as a learner. It becomes a voter
-   * as soon as it has them and the number of voters is odd then, five at most. Later the option may
-   * be given again or left out. Members on other machines need `peer.tls` or `peer.joinKey`.
+   * Addresses ("host:port") of members of the cluster that a node with a new data directory should
+   * join. One reachable member is enough. The node catches up as a learner and is then promoted as
+   * soon as that leaves an odd number of voters, up to five. Afterward the option may be kept or
+   * omitted. Members on other machines require `peer.tls` or `peer.joinKey`.
    */
   readonly join?: readonly string[] | undefined;
-  /** "learner" keeps a node that joins from becoming a voter. The default is "voter". */
+  /** "learner" prevents a joining node from being promoted. Defaults to "voter". */
   readonly role?: "voter" | "learner" | undefined;
   /**
-   * Says what a member does that comes back with an empty directory. With "refuse", the default, it
-   * takes no part. With "replace" it joins as a new member and takes over the vote of the lost one,
-   * so containers need no volumes. A majority of the members must still have their disks.
+   * What a member does when it restarts with an empty directory. With "refuse" (the default), it
+   * does not participate. With "replace", it joins as a new member and takes over the lost member's
+   * vote, so containers need no volumes as long as a majority of members still have their disks.
    * "replace" also applies to a corrupt directory, whose files are moved to a subdirectory once a
    * quorum of the other members has admitted the replacement.
    */
   readonly ifWiped?: "refuse" | "replace" | undefined;
   /**
-   * "worker", the default, runs the node in threads of its own. Then a blocked application costs
-   * no leadership. "inline" runs it in this thread, for tests and bundles.
+   * "worker" (the default) runs the node on its own threads, so a blocked application does not cost
+   * it leadership. "inline" runs it on this thread, for tests and bundles.
    */
   readonly thread?: "worker" | "inline" | undefined;
-  /**
-   * Where the package's file worker.mjs is, if it was moved. disk-worker.mjs must lie beside it.
-   */
+  /** Location of the package's worker.mjs, if it was moved. disk-worker.mjs must be in the same directory. */
   readonly workerUrl?: string | URL | undefined;
-  /**
-   * Acknowledges writes before they are on disk. A power cut then loses acknowledged writes, so
-   * this is for tests.
-   */
+  /** Acknowledges writes without fsync, so a power failure loses acknowledged writes. For tests only. */
   readonly unsafeNoFsync?: boolean | undefined;
   /**
-   * Where the data lie beside the log. "segments", the default, is a record store in plain files.
-   * "memory" keeps them in memory, and writes an image from time to time. A module is a store of
-   * your own (RecordStore in d-engine/storage).
+   * Where data is stored besides the WAL. "segments" (the default) is a record store in plain
+   * files. "memory" keeps the data in memory and writes periodic snapshots. A module provides a
+   * custom store (RecordStore in d-engine/storage).
    */
   readonly store?: "segments" | "memory" | ModuleRef | undefined;
-  /** The defaults are 1,000 and 100. */
+  /** The election timeout defaults to 1,000 and the heartbeat interval to 100. */
   readonly electionTimeoutMs?: number | undefined;
   readonly heartbeatMs?: number | undefined;
-  /** The default is "linearizable". */
+  /** The default read consistency. Defaults to "linearizable". */
   readonly consistency?: Consistency | undefined;
-  /** If it is false, a read that asks for another consistency is refused. The default is true. */
+  /** If false, reads that request a different consistency are rejected. Defaults to true. */
   readonly allowConsistencyOverride?: boolean | undefined;
-  /** The deadline of every call that has none of its own. The default is 5,000. */
+  /** Timeout for calls that do not set their own. Defaults to 5,000. */
   readonly timeoutMs?: number | undefined;
-  /** The default is 10,000. */
+  /** Defaults to 10,000. */
   readonly closeTimeoutMs?: number | undefined;
   /**
-   * How long all members must have run a newer version before the cluster uses what is new in it.
-   * Until then each member can go back to the older version. `cluster.finishUpgrade()` does the
-   * same at once. The default is 86,400,000, which is a day. Infinity waits for that call.
+   * How long all members must have run a newer version before the cluster enables its new features.
+   * Until then, any member can be downgraded. `cluster.finishUpgrade()` finalizes the upgrade
+   * immediately. Defaults to 86,400,000 (one day); Infinity waits for that call.
    */
   readonly finishUpgradeAfterMs?: number | undefined;
   /**
-   * How much history is kept. Revisions that are younger than `ms` are kept, by default those of
-   * the last hour. Of the older ones, the last `revisionsMin` are kept (10,000). In any case no
-   * more than `revisionsMax` revisions (1,000,000) and `bytesMax` logical bytes (half of
-   * `limits.dataBytesMax`) are kept. "forever" keeps everything until it is compacted by hand.
-   * Give all members the same, because the leader's option decides.
+   * Automatic compaction policy. Revisions newer than `ms` (default: one hour) are retained, as are
+   * the last `revisionsMin` (10,000) of the older ones, subject to hard limits of `revisionsMax`
+   * revisions (1,000,000) and `bytesMax` logical bytes (half of `limits.dataBytesMax`). "forever"
+   * retains everything until it is compacted manually. Use the same value on all members, because
+   * the leader's setting applies.
    */
   readonly history?: HistoryOptions | "forever" | undefined;
   readonly limits?: LimitOptions | undefined;
-  /**
-   * Gets the messages of the log. Without it nothing is printed. An error that it throws is
-   * ignored.
-   */
+  /** Receives log records. Without it, nothing is printed. Errors that it throws are ignored. */
   readonly log?: ((record: LogRecord) => void) | undefined;
   /**
-   * Writes a line of JSON for each change that a client or a user makes through this member, and
-   * for each call that is denied. Without it there is no audit log.
+   * Enables the audit log: one JSON line for every change that a client or user makes through this
+   * member, and for every denied call. Disabled by default.
    */
   readonly audit?: AuditOptions | undefined;
 }
@@ -227,26 +209,24 @@ export interface EngineSettings {
   readonly pendingCallsMax: number;
   readonly requestBytesMax: number;
   readonly txnOpsMax: number;
-  /** The results of one entry of the log may have this many bytes on this node. */
+  /** Maximum size of one log entry's results on this node. */
   readonly answerBytesMax: number;
   readonly watchersMax: number;
-  /** The node sends at most this many bytes to one watch before they are read. */
+  /** Maximum unread bytes that the node sends to one watch. */
   readonly watchCreditBytes: number;
-  /** A scan holds about this many bytes at a time. */
+  /** Approximate number of bytes that a scan holds at a time. */
   readonly scanPageBytes: number;
-  /** The shortest time to live of a lease that is kept alive. */
+  /** Minimum TTL of a kept-alive lease. */
   readonly keptTtlMsMin: number;
   readonly log: ((record: LogRecord) => void) | undefined;
-  /**
-   * The certificate for links between members. The thread that opened the node watches its files.
-   */
+  /** The peer certificate. The thread that opened the node watches its files. */
   readonly linkCertificate: LinkCertificate | undefined;
-  /** Says whether links between members use TLS. */
+  /** Whether peer connections use TLS. */
   readonly isLinkSecure: boolean;
-  /** Says who is let in at the port for members. Only the thread that opened the node has it. */
+  /** Who is admitted on the peer port. Set only on the thread that opened the node. */
   readonly peerAdmission?: PeerAdmission | undefined;
   readonly audit?: ThreadAuditSettings | undefined;
-  /** For an attached thread: the memory in which the member counts for limits (auth/limit-meters.ts). */
+  /** On an attached thread, the member's shared usage counters (auth/limit-meters.ts). */
   readonly meterMemory?: SharedArrayBuffer | undefined;
 }
 
@@ -278,17 +258,20 @@ const KNOWN: ReadonlySet<string> = new Set([
 ]);
 const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "revisionsMin", "revisionsMax", "bytesMax"]);
 const FINISH_UPGRADE_AFTER_MS = 86_400_000;
-/** The log begins a new file after this many bytes. */
+/** Size at which the WAL rolls over to a new segment. */
 const LOG_SEGMENT_BYTES = 64 << 20;
-/** The node sends a watch this many bytes of events, and then waits until they are taken. */
+/**
+ * Per-watch flow control window: the node sends this many bytes of events, then waits for them to
+ * be consumed.
+ */
 const WATCH_CREDIT_BYTES = 256 << 10;
-/** One page of a scan has about this many bytes. */
+/** Approximate size of a scan page. */
 const SCAN_PAGE_BYTES = 256 << 10;
-/** The defaults of `history`. */
+/** Defaults for `history`. */
 const HISTORY_MS = 3_600_000;
 const HISTORY_REVISIONS_MIN = 10_000;
 const HISTORY_REVISIONS_MAX = 1_000_000;
-/** The defaults of `peer.replaceAfterMs` and `peer.removeAfterMs`. */
+/** Defaults for `peer.replaceAfterMs` and `peer.removeAfterMs`. */
 const REPLACE_AFTER_MS = 600_000;
 const REMOVE_AFTER_MS = 86_400_000;
 const KNOWN_PEER: ReadonlySet<string> = new Set([
@@ -310,7 +293,7 @@ const KNOWN_LIMITS: ReadonlySet<string> = new Set([
   "txnOpsMax",
 ]);
 
-/** The result of checking the options. */
+/** Validated options with defaults applied. */
 export interface ResolvedOptions {
   readonly node: NodeOptions;
   readonly settings: EngineSettings;
@@ -319,8 +302,8 @@ export interface ResolvedOptions {
 }
 
 /**
- * Throws INVALID_ARGUMENT. The result is plain data. The caller's objects are not read again, so a
- * later change of them has no effect.
+ * Throws INVALID_ARGUMENT. The result is plain data, so mutating the caller's objects later has no
+ * effect.
  */
 export function resolveOptions(given: EngineOptions): ResolvedOptions {
   if (typeof given !== "object" || given === null) throw invalidArgument("options", "it must be an object with at least dataDir");
@@ -338,7 +321,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   checkNumber(dataBytesMax, "limits.dataBytesMax", { min: 1, max: DATA_BYTES_MAX });
   checkNumber(keysMax, "limits.keysMax", { min: 1, max: KEYS_MAX });
   checkChoice(thread, "thread", ["worker", "inline"]);
-  // The text "false" counts as true in JavaScript. It must not switch off the syncing of the disk.
+  // The string "false" is truthy and must not disable fsync.
   checkFlag(options.unsafeNoFsync, "unsafeNoFsync");
   checkNumber(options.waitForDirMs, "waitForDirMs", { min: 0, max: 3_600_000, integer: false });
   checkFlag(options.allowConsistencyOverride, "allowConsistencyOverride");
@@ -399,7 +382,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
       requestBytesMax,
       watchersMax,
       answerBytesMax: memory.answerBytesMax,
-      // Without a directory the whole log lies in memory.
+      // Without a directory, the whole log is held in memory.
       snapshotLogBytesMin: directory === undefined ? memory.logMemoryBytesMax : SNAPSHOT_LOG_BYTES,
       logSegmentBytes: LOG_SEGMENT_BYTES,
       store: resolveStore(options.store),
@@ -468,7 +451,7 @@ function resolveWorkerUrl(workerUrl: string | URL | undefined): URL | undefined 
     const url = workerUrl instanceof URL || workerUrl.startsWith("file:") ? new URL(workerUrl) : pathToFileURL(workerUrl);
     if (statSync(url).isFile()) return url;
   } catch {
-    // The error is thrown below.
+    // Fall through to the error below.
   }
   throw invalidArgument("workerUrl", `it must be the path or the file: URL of a file, not ${describeValue(workerUrl)}`);
 }
@@ -490,14 +473,14 @@ export function resolveDirectory(dataDir: string | URL): string | undefined {
 }
 
 /**
- * Throws INVALID_ARGUMENT if the path exists and is no directory. The disk's thread finds all
- * other faults.
+ * Throws INVALID_ARGUMENT if the path exists and is not a directory. The disk thread detects all
+ * other problems.
  */
 function checkDirectory(path: string): string {
   let found: Stats | undefined;
   try {
-    // With `throwIfNoEntry: false`, later versions of Node.js also return undefined for a path
-    // below a file.
+    // Avoid `throwIfNoEntry: false`: newer Node.js versions then also return undefined for a path
+    // under a file.
     found = statSync(path);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "ENOTDIR")
@@ -568,15 +551,15 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   };
 }
 
-/** A shorter key could be guessed by somebody who has recorded a handshake. */
+/** A shorter key could be brute-forced from a recorded handshake. */
 const JOIN_KEY_LENGTH_MIN = 32;
 
-/** Throws INVALID_ARGUMENT. The error never shows the key. */
+/** Throws INVALID_ARGUMENT, without ever revealing the key. */
 function checkJoinKeys({ joinKey, tls }: PeerOptions): JoinKeys | undefined {
   if (joinKey === undefined) return undefined;
   if (tls !== undefined) throw invalidArgument("peer.joinKey", "it takes the place of certificates: give only one of the two");
   const joinKeys = [joinKey].flat().map((key) => (typeof key === "string" ? key.trim() : ""));
-  // Each key lets its holder in. Others can guess a path, a comment or the first line of a PEM file.
+  // Any listed key grants access, so reject guessable ones: a path, a comment or a PEM header line.
   if (joinKeys.some((key) => existsSync(key)))
     throw invalidArgument("peer.joinKey", "it is the path of a file: give the text in the file");
   if (joinKeys.length > 0 && joinKeys.every((key) => key.length >= JOIN_KEY_LENGTH_MIN && !/^#|\s/.test(key)))
@@ -596,6 +579,6 @@ function readSearchDomains(): readonly string[] {
         .slice(1) ?? []
     );
   } catch {
-    return []; // This system has no such file. Names are asked as they are.
+    return []; // No such file on this system; resolve names as given.
   }
 }

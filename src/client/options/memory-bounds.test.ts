@@ -4,7 +4,7 @@ import { memoryBounds } from "./memory-bounds.ts";
 
 const MIB = 2 ** 20;
 
-test("all bounds on memory follow from the memory that the process may use", () => {
+test("all memory limits derive from the memory available to the process", () => {
   assert.deepEqual(memoryBounds(300 * MIB), {
     dataBytesMax: 75 * MIB,
     logMemoryBytesMax: 18.75 * MIB,

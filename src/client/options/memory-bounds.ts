@@ -1,49 +1,43 @@
 /**
- * The limits of a node and of its server that follow from the memory that is left for them. They
- * apply where the options say nothing else.
+ * Default limits for a node and its server, derived from the available memory. Explicit options
+ * override them.
  */
 
 const QUOTA_MAX: number = 2 * 1024 ** 3;
 
-/** Each limit is a share of the memory, with a smallest and a largest value. */
+/** Each limit is a fraction of the memory, clamped to a range. */
 export interface MemoryBounds {
-  /** The data: a quarter, at most 2 GiB. */
+  /** Data: 1/4, at most 2 GiB. */
   readonly dataBytesMax: number;
-  /** The entries of the log in memory: a sixteenth, 4 to 64 MiB. */
+  /** In-memory log entries: 1/16, 4 to 64 MiB. */
   readonly logMemoryBytesMax: number;
   /**
-   * The log that may follow while the record store is written: a 64th, at least 1 MiB. Until the
-   * store is written, the node keeps in memory what it lacks.
+   * Log growth allowed while the record store is being written: 1/64, at least 1 MiB. Until the
+   * write completes, the node keeps whatever the store lacks in memory.
    */
   readonly storeLagBytesMax: number;
-  /**
-   * The writes under way: an eighth, 24 to 256 MiB. The smallest value has room for the largest
-   * write.
-   */
+  /** In-flight writes: 1/8, 24 to 256 MiB. The minimum fits the largest write. */
   readonly pendingBytesMax: number;
   /**
-   * The requests of a server's clients that are incomplete or wait for their handlers: a 32nd, 8
-   * to 256 MiB. HTTP/1.1 has the same limit once more.
+   * Client requests that are incomplete or waiting for a handler: 1/32, 8 to 256 MiB. HTTP/1.1 has
+   * a separate budget of the same size.
    */
   readonly clientRequestsBytesMax: number;
-  /** The answers that a server's clients do not read: a sixteenth, 16 to 512 MiB. */
+  /** Responses that clients have not read: 1/16, 16 to 512 MiB. */
   readonly clientAnswersBytesMax: number;
-  /**
-   * The events that a server holds for watching clients: a 32nd, 8 to 64 MiB. The node may hold
-   * the same amount once more.
-   */
+  /** Watch events that a server buffers for clients: 1/32, 8 to 64 MiB. The node may buffer as much again. */
   readonly clientWatchesBytesMax: number;
-  /** One answer that cannot be sent in pieces, such as a transaction's: a 32nd, 8 to 64 MiB. */
+  /** A single response that cannot be chunked, such as a transaction's: 1/32, 8 to 64 MiB. */
   readonly answerBytesMax: number;
-  /** The threads that serve clients, if there are enough cores: one for each 256 MiB. */
+  /** Server threads, cores permitting: one per 256 MiB. */
   readonly frontEndsMax: number;
-  /** The watches: an eighth, with 8 KiB for each. 1,000 to 1,000,000. */
+  /** Watches: 1/8 at 8 KiB each, 1,000 to 1,000,000. */
   readonly watchersMax: number;
 }
 
-/** The largest value of `limits.watchersMax`. */
+/** Upper limit for `limits.watchersMax`. */
 export const WATCHERS_CEILING = 10_000_000;
-/** The memory for a watch without events, with the client's stream in front of it. */
+/** Memory used by an idle watch, including the client's stream. */
 const WATCHER_BYTES = 8_192;
 
 export function memoryBounds(memoryBytes: number): MemoryBounds {

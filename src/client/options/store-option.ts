@@ -1,4 +1,4 @@
-/** The option `store`, which says where the key-value data lie beside the log. */
+/** The `store` option, which selects where key-value data is stored besides the WAL. */
 import { isAbsolute } from "node:path";
 import { pathToFileURL } from "node:url";
 import { invalidArgument } from "../../errors.ts";
@@ -8,7 +8,7 @@ import { checkOptions, describeValue } from "../checks.ts";
 
 const KNOWN: ReadonlySet<string> = new Set(["module", "options"]);
 
-/** Throws INVALID_ARGUMENT. A module is returned in the form that import() accepts. */
+/** Throws INVALID_ARGUMENT. A module is normalized to a specifier that import() accepts. */
 export function resolveStore(store: "segments" | "memory" | ModuleRef = "segments"): NodeOptions["store"] {
   if (store === "segments" || store === "memory") return store;
   if (typeof store !== "object" || store === null) {

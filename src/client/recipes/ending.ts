@@ -1,6 +1,7 @@
 /**
- * The end of a wait or of a holding, with its reason. It does the work of an AbortController. That
- * costs microseconds to make and to abort, so one is made only when somebody asks for the signal.
+ * A lightweight cancellation token that records why a wait or hold ended. It stands in for an
+ * AbortController, which takes microseconds to create and abort and is therefore created only when
+ * the signal is requested.
  */
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
@@ -9,13 +10,13 @@ import { failure } from "../caller-stack.ts";
 import type { Watch, WatchBatch } from "../watch.ts";
 import type { Lease } from "../lease.ts";
 
-/** Takes back what was set up. */
+/** Reverts a registration. */
 export type Undo = () => void;
 
 const NOTHING_TO_UNDO: Undo = () => {};
 
 export class Ending {
-  /** An error costs a stack trace, so the reason is made when it is first needed. */
+  /** The reason is created lazily, because an error captures a stack trace. */
   #makeReason: (() => EngineError) | undefined;
   #reason: EngineError | undefined;
   #controller: AbortController | undefined;
@@ -38,7 +39,7 @@ export class Ending {
     return this.#controller.signal;
   }
 
-  /** Only the first call has an effect. */
+  /** Only the first call has any effect. */
   end(makeReason: () => EngineError): void {
     if (this.isOver()) return;
     this.#makeReason = makeReason;
@@ -50,19 +51,19 @@ export class Ending {
   throwIfOver(): void {
     const { reason } = this;
     if (reason === undefined) return;
-    // A timer may have made the reason, and its stack would not show the caller.
+    // The reason may have been created in a timer, whose stack would not show the caller.
     Error.captureStackTrace(reason);
     throw reason;
   }
 
-  /** Calls the listener at the end, or at once if that is past. */
+  /** Calls the listener when this ends, or immediately if it already has. */
   onEnd(listener: () => void): Undo {
     if (this.isOver()) listener();
     else this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
   }
 
-  /** Ends when the other one does, for the same reason. */
+  /** Ends when `other` does, with the same reason. */
   endWith(other: Ending): Undo {
     return other.onEnd(() => this.end(() => other.reason!));
   }
@@ -76,14 +77,14 @@ export class Ending {
     return () => forgetAbort(signal, onAbort);
   }
 
-  /** Ends after this time, which may be Infinity. */
+  /** Ends after `ms`, which may be Infinity. */
   endAfter(clock: Clock, ms: number, makeReason: () => EngineError): Undo {
     if (ms === Number.POSITIVE_INFINITY) return NOTHING_TO_UNDO;
     const timer = clock.setTimer(ms, () => this.end(makeReason));
     return () => timer.cancel();
   }
 
-  /** Settles as the promise does, or rejects with the reason if the end comes first. */
+  /** Settles like the promise, or rejects with the reason if this ends first. */
   async race<T>(promise: Promise<T>): Promise<T> {
     let undo = NOTHING_TO_UNDO;
     await new Promise<unknown>((resolve) => {
@@ -94,7 +95,7 @@ export class Ending {
     return await (this.reason === undefined ? promise : failure(this.reason));
   }
 
-  /** Resolves after this time, or at the end if that comes first. */
+  /** Resolves after `ms`, or earlier if this ends. */
   sleep(clock: Clock, ms: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = clock.setTimer(ms, () => {
@@ -108,7 +109,7 @@ export class Ending {
     });
   }
 
-  /** Reads the watch until `isEnough` holds for a batch or the end comes, and closes it. */
+  /** Consumes the watch until `isEnough` accepts a batch or this ends, then closes it. */
   async read(watch: Watch, isEnough: (batch: WatchBatch) => boolean): Promise<void> {
     const undo = this.onEnd(() => void watch.close().catch(() => {}));
     try {
@@ -119,8 +120,8 @@ export class Ending {
   }
 
   /**
-   * Abandons the lease at the end, and returns it. A closed engine does not revoke its leases either,
-   * because a job may still be running under one.
+   * Returns the lease, arranging to abandon it when this ends. A closed engine likewise does not
+   * revoke its leases, because a job may still be running under one.
    */
   abandons(lease: Lease): Lease {
     const undo = this.onEnd(() => lease.abandon());

@@ -1,14 +1,15 @@
-/** Tells which errors pass by themselves, and reports the others where no caller waits. */
+/** Classifies transient errors, and reports other errors when there is no caller to reject. */
 import { inspect } from "node:util";
 import { EngineError } from "../../errors.ts";
 import { emitProcessWarning } from "../../host/node-process.ts";
 
-/** A step that an outage has ended is tried again after this time. */
+/** Delay before retrying a step that failed in an outage. */
 export const OUTAGE_PAUSE_MS = 250;
 
 /**
- * Tells whether the error comes from an outage, a lease that ended in one included. Unlike
- * `isRetryable` it also holds for a write that may have applied, so the caller must look first.
+ * Returns whether the error was caused by an outage, including a lease that expired during one.
+ * Unlike `isRetryable`, it also covers writes that may have been applied, so the caller must check
+ * before retrying.
  */
 export function isOutage(error: unknown): boolean {
   if (!EngineError.is(error)) return false;
@@ -24,7 +25,7 @@ export function closedError(what: string): EngineError {
   return new EngineError("CLOSED", `${what} is closed`, {});
 }
 
-/** Emits a process warning with the name "DEngineWarning". Its `cause` is the error. */
+/** Emits a process warning named "DEngineWarning" with the error as its `cause`. */
 export function warnOf(what: string, error: unknown): void {
   const warning = new Error(`${what}: ${describeThrown(error)}`, { cause: error });
   warning.name = "DEngineWarning";
@@ -39,7 +40,7 @@ function describeThrown(error: unknown): string {
   }
 }
 
-/** Calls a function of the user's, and gives `onError` what it throws or rejects with. */
+/** Invokes a user callback, passing any exception or rejection to `onError`. */
 export function callBack(callback: () => unknown, onError: (error: unknown) => void): void {
   new Promise((resolve) => resolve(callback())).catch(onError);
 }

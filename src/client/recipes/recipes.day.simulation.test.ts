@@ -1,6 +1,6 @@
 /**
- * Five replicas use all recipes under faults, in virtual time. By default that lasts six
- * minutes. D_ENGINE_DAY_HOURS=24 makes it a day, and D_ENGINE_DAY_SEED chooses other faults.
+ * Runs every recipe on five replicas under faults, for six minutes of virtual time by default.
+ * D_ENGINE_DAY_HOURS=24 simulates a full day, and D_ENGINE_DAY_SEED selects different faults.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -11,7 +11,7 @@ import { DAY_FAULTS, simulate } from "./test/day.ts";
 const hours = Number(process.env["D_ENGINE_DAY_HOURS"] ?? 0.1);
 const seed = Number(process.env["D_ENGINE_DAY_SEED"] ?? 2);
 
-test("five replicas keep the promises of locks, ticks, presence and views under faults", async (context) => {
+test("five replicas uphold the guarantees of locks, schedules, presence and views under faults", async (context) => {
   const { broken, counts } = await simulate({ seed, hours });
   context.diagnostic(`seed ${seed}, ${hours} hours: ${JSON.stringify(counts)}`);
   assert.deepEqual(broken.slice(0, 5), []);
@@ -41,7 +41,7 @@ const CANARIES: readonly (Edit & { readonly name: string; readonly breaks: DayPr
     replace: "return { claimed: claimed - 1, confirmed: confirmed - 1 };",
   },
   {
-    name: "a missed tick is not reported",
+    name: "a missed occurrence is not reported",
     breaks: "tick untold",
     file: "client/recipes/jobs/schedule-turn.ts",
     find: 'this.#skipAll({ after: claimed, until: last - 1 }, "missed");',
@@ -57,7 +57,7 @@ const CANARIES: readonly (Edit & { readonly name: string; readonly breaks: DayPr
 ];
 
 for (const { name, breaks, ...edit } of CANARIES) {
-  test(`the simulated day finds that ${name}`, async (context) => {
+  test(`the simulated day detects that ${name}`, async (context) => {
     const built = await buildSimulator<typeof simulate>([edit], "client/recipes/test/day.ts");
     context.after(() => built.close());
     const { broken } = await built.simulate({ seed, hours: 2, sought: breaks });

@@ -1,6 +1,6 @@
 /**
- * Gives a client its recipes: the calls that are written only on the primitive calls and a clock.
- * Every kind of client gets them here, so they behave the same in all.
+ * Adds the recipes to a client: operations built only on the primitives and a clock. Every kind of
+ * client gets them from here, so they behave identically.
  */
 import { invalidArgument } from "../../errors.ts";
 import type { Client, Primitives, Recipes } from "../client.ts";
@@ -19,19 +19,20 @@ import { takeLock, tryLock, withLock } from "./locks/locks.ts";
 import { Scope, type RecipeHost } from "./scope.ts";
 
 /**
- * Adds the methods of Recipes to `client`. The client must close the returned scope before it ends
- * its own calls. Its class tells the compiler of the methods by an interface of the same name.
+ * Adds the methods of Recipes to `client`, which must close the returned scope before shutting down
+ * its own calls. The client's class declares the methods by merging with an interface of the same
+ * name.
  */
 export function addRecipes(client: Primitives, host: RecipeHost, parent?: Scope): Scope {
   const scope = new Scope(client, host, parent);
-  // The methods are not enumerable, as those of a class.
+  // Non-enumerable, like class methods.
   for (const [name, value] of Object.entries(recipesOf(scope)))
     Object.defineProperty(client, name, { value, writable: true, configurable: true });
   return scope;
 }
 
 function recipesOf(scope: Scope): Recipes {
-  // The client has its recipes by the time that one of them is called.
+  // The recipes are installed before any of them can be called.
   const client = scope.client as Client;
   const updates = new Updates(scope);
   return {
@@ -54,7 +55,7 @@ function recipesOf(scope: Scope): Recipes {
   };
 }
 
-/** The last arguments of a call whose options may be left out. */
+/** The trailing arguments of a call whose options are optional. */
 type CallbackLast<Options, Callback> = readonly [Callback] | readonly [Options | undefined, Callback];
 
 function withOptions<Options, Callback>(rest: CallbackLast<Options, Callback>): readonly [Partial<Options>, Callback] {

@@ -1,32 +1,32 @@
-/** A scope gives the recipes their client and their clock, and closes what they have made. */
+/** A scope provides the recipes with their client and clock, and closes the resources that they create. */
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
 import type { Primitives } from "../client.ts";
 
-/** One client has at most this many locks, jobs, views and the like at a time. */
+/** Maximum number of locks, jobs, views and similar resources per client. */
 export const OWNED_MAX = 100_000;
 
-/** All that a recipe knows of the world beside its client. A namespace shares that of its parent. */
+/** A recipe's dependencies other than its client. A namespace shares its parent's. */
 export interface RecipeHost {
   readonly clock: Clock;
   readonly random: Random;
-  /** How long a call of the client may take if its caller does not say. */
+  /** The client's default call timeout. */
   readonly timeoutMs: number;
-  /** How long the client's close() may take. The recipes get half of it. */
+  /** Timeout for the client's close(), half of which goes to the recipes. */
   readonly closeTimeoutMs: number;
-  /** Returns the id of the cluster, or "" while it is unknown. A restore changes it. */
+  /** Returns the cluster ID, or "" while it is unknown. A restore changes it. */
   clusterId(): string;
   /** Keeps the process alive until the promise settles, even after unref(). */
   keepAliveFor?(pending: Promise<unknown>): void;
 }
 
-/** Something that ends with the client that made it. */
+/** A resource that closes with the client that created it. */
 export interface Owned {
   close(): Promise<void>;
 }
 
-/** Each client has one. */
+/** One per client. */
 export class Scope {
   readonly client: Primitives;
   readonly host: RecipeHost;
@@ -36,8 +36,8 @@ export class Scope {
   #closing: Promise<void> | undefined;
 
   /**
-   * `parent` is given for a namespace. It owns this scope only while this one owns something. So a
-   * namespace can be made for each request, and needs no closing.
+   * A namespace passes `parent`, which owns this scope only while it is non-empty. A namespace can
+   * therefore be created per request and need not be closed.
    */
   constructor(client: Primitives, host: RecipeHost, parent?: Scope) {
     this.#parent = parent;
@@ -45,7 +45,7 @@ export class Scope {
     this.host = host;
   }
 
-  /** Is true from the moment at which close() is called. */
+  /** True from the moment close() is called. */
   get isClosed(): boolean {
     return this.#isClosed || this.#parent?.isClosed === true;
   }
@@ -54,7 +54,7 @@ export class Scope {
     return this.#owned.size === 0;
   }
 
-  /** Closes `owned` when the client closes, unless it is forgotten before. Throws CLOSED or OVERLOADED. */
+  /** Closes `owned` when the client closes, unless forget() is called first. Throws CLOSED or OVERLOADED. */
   own(owned: Owned): void {
     if (this.#isClosed) throw new EngineError("CLOSED", "the client is closed", {});
     if (this.#owned.size >= OWNED_MAX) {
@@ -66,15 +66,16 @@ export class Scope {
   }
 
   forget(owned: Owned): void {
-    // A lock forgets itself as soon as it begins to close. The client must still wait for its release.
+    // A lock unregisters as soon as it starts closing, but a closing client must still wait for its
+    // release.
     if (this.#isClosed) return;
     this.#owned.delete(owned);
     if (this.isEmpty) this.#parent?.forget(this);
   }
 
   /**
-   * Closes all that is owned, at the same time. The client calls this while its own calls still
-   * work, so that locks can be released. It resolves within half of `closeTimeoutMs`.
+   * Closes all owned resources concurrently. The client calls this while its own calls still work,
+   * so that locks can be released. Resolves within half of `closeTimeoutMs`.
    */
   close(): Promise<void> {
     if (!this.#isClosed) {

@@ -1,6 +1,6 @@
 /**
- * The promises of every client. The tests run them over the embedded engine in each of its modes,
- * and through connect() to this package's server and to real etcds.
+ * The conformance suite for every client. It runs against each mode of the embedded engine, and
+ * through connect() against this package's server and real etcd servers.
  */
 import assert from "node:assert/strict";
 import { until as eventually } from "../../host/test/until.ts";
@@ -16,7 +16,7 @@ import { transactionSuite } from "./transaction-suite.ts";
 
 export interface ClientCase {
   readonly name: string;
-  /** An etcd counts leases in seconds, and does not tell why a key was deleted. */
+  /** etcd measures lease TTLs in seconds and does not report why a key was deleted. */
   run(client: Client, server?: "etcd"): Promise<void>;
 }
 
@@ -42,7 +42,7 @@ const words = (batch: WatchBatch): string[] => {
   );
 };
 
-/** Returns the words for the deletion of these keys. */
+/** Returns the expected descriptions of these keys' delete events. */
 const deletions = (server: "etcd" | undefined, cause: string, ...keys: readonly string[]): string[] =>
   keys.map((key) => `delete ${key} ${server === "etcd" ? undefined : cause}`);
 
@@ -54,7 +54,7 @@ export const clientSuite: readonly ClientCase[] = [
   ...lockSuite,
   ...jobSuite,
   {
-    name: "a key that was put is read back at every consistency, with its place in history",
+    name: "a written key is read back at every consistency level, with its MVCC metadata",
     run: async (client) => {
       const first = await client.put("basic/a", "one");
       const second = await client.put("basic/a", "two", { prevKv: true });
@@ -74,7 +74,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "values are returned unchanged, in a buffer that belongs to the caller",
+    name: "values are returned unchanged, in a buffer owned by the caller",
     run: async (client) => {
       const key = new Uint8Array([0, 255, 128, 7]);
       const value = new Uint8Array(300).map((_, i) => i);
@@ -103,7 +103,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "many keys are read as of one revision, in the order asked",
+    name: "multiple keys are read at one revision, in request order",
     run: async (client) => {
       await client.put("many/1", "a");
       await client.put("many/2", "b");
@@ -116,7 +116,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a range has limit, order, count and more, and is read at a past revision",
+    name: "a range supports limit, order, count, more and past revisions",
     run: async (client) => {
       for (const letter of "abcde") await client.put(`range/${letter}`, letter);
       const before = await client.range({ prefix: "range/" });
@@ -150,7 +150,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a scan returns all keys at one revision while writes go on",
+    name: "a scan returns all keys at one revision despite concurrent writes",
     run: async (client) => {
       await Promise.all(
         Array.from({ length: 3_000 }, (_, i) => client.put(`scan/${String(i).padStart(5, "0")}`, "x".repeat(300))),
@@ -176,7 +176,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a deletion returns the number of deleted keys, and makes no revision if there were none",
+    name: "a delete returns the number of deleted keys, and creates no revision if there were none",
     run: async (client) => {
       const { revision } = await client.put("delete/a", "x");
       const nothing = await client.delete("delete/none");
@@ -189,7 +189,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "compare-and-swap writes only if the key has the expected value, or does not exist if none is expected",
+    name: "compare-and-swap writes only if the key has the expected value, or is absent when none is expected",
     run: async (client) => {
       assert.equal(await client.compareAndSwap("cas", undefined, "1"), true);
       assert.equal(await client.compareAndSwap("cas", undefined, "2"), false);
@@ -199,7 +199,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "of many calls of compareAndSwap() with the same expected value, exactly one succeeds",
+    name: "exactly one of many compareAndSwap() calls with the same expected value succeeds",
     run: async (client) => {
       await client.put("counter", "0");
       const add = async (): Promise<void> => {
@@ -213,7 +213,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a key with a time to live expires unless it is written again, and a watch is told the cause",
+    name: "a key with a time to live expires unless rewritten, and watches see the cause",
     run: async (client) => {
       const watch = client.watch({ prefix: "ttl/" }, { prevKv: true });
       const batches = watch[Symbol.asyncIterator]();
@@ -276,7 +276,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a lease counts as lost from the moment at which its holder revokes it",
+    name: "a lease counts as lost as soon as its holder revokes it",
     run: async (client) => {
       const lease = await client.lease({ ttlMs: 10_000 });
       assert.ok(lease.remainingMs() > 5_000 && lease.remainingMs() <= 9_000, "a tenth is kept for clocks that differ");
@@ -294,7 +294,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a lease that is kept alive outlives its time to live, and any other lease expires with its keys",
+    name: "a kept-alive lease outlives its TTL, and any other lease expires with its keys",
     run: async (client, server) => {
       const ttlMs = 3_000;
       const kept = await client.lease({ ttlMs });
@@ -309,7 +309,7 @@ export const clientSuite: readonly ClientCase[] = [
       await client.put("left", "x", { lease: left });
       await Promise.all([aborted(left.signal), aborted(abandoned.signal)]);
       const found = await client.get("left");
-      // A busy machine can take longer than the holder's margin to run this read.
+      // On a busy machine, this read can take longer than the holder's safety margin.
       if (performance.now() - requestedAt < ttlMs - 10) assert.equal(found?.lease, left.id, "the key outlasts the signal");
       code("LOST")(left.signal.reason);
       assert.throws(() => left.throwIfLost(), code("LOST"));
@@ -343,7 +343,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "invalid options of a lease are refused, and no lease is granted",
+    name: "invalid options of a lease are rejected, and no lease is granted",
     run: async (client) => {
       const before = await client.leases.list();
       for (const ttlMs of [0, -5, 1.5, Number.NaN, Number.POSITIVE_INFINITY, 1e13, "5" as unknown as number])
@@ -362,7 +362,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a watch gets every revision after the call of watch(), once and in order",
+    name: "a watch receives every revision after the watch() call, once and in order",
     run: async (client, server) => {
       const watch = client.watch({ prefix: "watch/" });
       await client.put("watch/a", "1");
@@ -378,7 +378,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a revision with very many events comes in several batches, and a watch that is resumed between them misses nothing",
+    name: "a huge revision arrives in several batches, and a watch resumed between them misses nothing",
     run: async (client, server) => {
       const keys = 10_000;
       await Promise.all(Array.from({ length: keys }, (_, i) => client.put(`huge/${String(i).padStart(5, "0")}`, "")));
@@ -408,7 +408,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a watch can begin at a past revision, or with all present key-values",
+    name: "a watch can start at a past revision or with all current key-values",
     run: async (client, server) => {
       const { revision } = await client.put("past/a", "1");
       await client.put("past/a", "2");
@@ -431,7 +431,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a watch reports its progress when it is asked, and when nothing happens",
+    name: "a watch reports its progress on request and when idle",
     run: async (client) => {
       const { revision } = await client.put("progress", "x");
       const watch = client.watch("nothing-here", { progressMs: 30 });
@@ -446,7 +446,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a watch that begins at a later revision than there is never tells progress before that revision",
+    name: "a watch that starts at a future revision never reports progress before that revision",
     run: async (client) => {
       const { revision } = await client.put("progress", "x");
       const watch = client.watch("nothing-here", { fromRevision: revision + 100, progressMs: 30 });
@@ -457,7 +457,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a watch that nobody has read for a while still gets every event",
+    name: "a watch left unread for a while still receives every event",
     run: async (client) => {
       const watch = client.watch({ prefix: "slow/" });
       await watch.ready();
@@ -490,7 +490,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "invalid arguments are refused with INVALID_ARGUMENT, and nothing is written",
+    name: "invalid arguments are rejected with INVALID_ARGUMENT, and nothing is written",
     run: async (client) => {
       const before = (await client.range({ all: true }, { limit: 1 })).revision;
       const prefix: string | undefined = undefined;
@@ -514,7 +514,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a call that is not answered in time rejects with TIMEOUT",
+    name: "a call that gets no response in time rejects with TIMEOUT",
     run: async (client) => {
       await assert.rejects(client.get("a", { consistency: "eventual", minRevision: 1e12, timeoutMs: 30 }), {
         name: "TimeoutError",
@@ -524,7 +524,7 @@ export const clientSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "members() and watchMembers() return the present members",
+    name: "members() and watchMembers() return the current members",
     run: async (client) => {
       const { members, leader } = await client.members();
       assert.ok(members.length >= 1);

@@ -1,4 +1,4 @@
-/** Tests the promises about collections, with three real libraries of schemas. */
+/** Tests the collection guarantees with three real schema libraries. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";
@@ -67,11 +67,11 @@ async function useDocuments(client: Client, name: string, schema: DocumentSchema
 
 export const collectionSuite: readonly ClientCase[] = [
   ...Object.entries(SCHEMAS).map(([library, schema]) => ({
-    name: `a collection checks what it writes, reads, watches and views with ${library}`,
+    name: `a collection validates what it writes, reads, watches and views with ${library}`,
     run: (client: Client) => useDocuments(client, library, schema),
   })),
   {
-    name: "a collection fixes defaults once, transforms once, and refuses what could not be read back",
+    name: "a collection applies defaults and transforms once, and rejects what could not be read back",
     run: async (client) => {
       let serials = 0;
       const schema = z.object({ serial: z.number().default(() => ++serials), note: z.string().optional() });
@@ -90,7 +90,7 @@ export const collectionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "nothing that the view of a collection hands out can alter it",
+    name: "a collection's view cannot be mutated through the values that it returns",
     run: async (client) => {
       const schema = z.object({ days: z.array(z.date()), tags: z.set(z.string()) });
       const plans = client.collection("plans", { schema, prefix: "plan:", codec: { encode: serialize, decode: deserialize } });

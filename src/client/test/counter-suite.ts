@@ -1,13 +1,11 @@
-/**
- * Tests the promises about counters and times to live in transactions. Etcd has neither.
- */
+/** Tests the guarantees for counters and for TTLs in transactions, neither of which etcd has. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";
 
 export const counterSuite: readonly ClientCase[] = [
   {
-    name: "500 increments of one key at once each get a number of their own",
+    name: "500 concurrent increments of one key each return a distinct number",
     run: async (client) => {
       const numbers = await Promise.all(Array.from({ length: 500 }, () => client.increment("count/busy")));
       assert.equal(new Set(numbers).size, 500);
@@ -16,7 +14,7 @@ export const counterSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "an increment keeps the lease of its key, and its time to live counts from the creation",
+    name: "an increment keeps its key's lease, and the TTL counts from creation",
     run: async (client) => {
       const lease = await client.lease({ ttlMs: 60_000 });
       await client.increment("count/leased", 1, { lease });
@@ -32,7 +30,7 @@ export const counterSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "an increment of something that is no counter changes nothing, also in a transaction",
+    name: "incrementing a non-counter changes nothing, even in a transaction",
     run: async (client) => {
       for (const value of ["", "-", "1.5", " 1", "1e3", "x", String(Number.MAX_SAFE_INTEGER)]) {
         await client.put("count/bad", value);
@@ -51,7 +49,7 @@ export const counterSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a transaction increments several counters at one revision, and reads what it has counted",
+    name: "a transaction increments several counters at one revision and reads its own increments",
     run: async (client) => {
       const result = await client.txn({
         success: [{ increment: "count/a", by: -3 }, { increment: "count/b" }, { get: "count/a" }],
@@ -62,7 +60,7 @@ export const counterSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "each put of a transaction has its own time to live, in either branch and in inner transactions",
+    name: "each put in a transaction has its own TTL, in either branch and in nested transactions",
     run: async (client) => {
       const { revision } = await client.txn({
         compare: [{ key: "ttls/none", exists: true }],

@@ -1,4 +1,4 @@
-/** The promises about data that hold with every server, also with etcd. */
+/** Data guarantees that hold with every server, including etcd. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";
@@ -11,7 +11,7 @@ export const dataSuite: readonly ClientCase[] = [
   ...collectionSuite,
   ...namespaceSuite,
   {
-    name: "500 updates of one key at once call their functions 500 times, and none is rejected",
+    name: "500 concurrent updates of one key call their functions 500 times, and none is rejected",
     run: async (client) => {
       const versions: number[] = [];
       const update = (_: unknown, at: number): Promise<unknown> =>
@@ -25,7 +25,7 @@ export const dataSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "an update that hangs, throws or gives up does not hold up the next one",
+    name: "an update that hangs, throws or aborts does not block the next one",
     run: async (client) => {
       const stop = new AbortController();
       const hangs = client.update("queue/stuck", () => new Promise(() => {}), { signal: stop.signal });
@@ -43,7 +43,7 @@ export const dataSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "the stack of an error names the function that awaits the call",
+    name: "an error's stack names the function that awaits the call",
     run: async (client) => {
       const lease = "dead";
       const revision = 2 ** 50;

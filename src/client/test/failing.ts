@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { EngineError } from "../../errors.ts";
 
-/** Checks for assert.rejects() that a call fails with this code. */
+/** Returns an assert.rejects() validator for the given error code. */
 export const code =
   (expected: string) =>
   (error: unknown): true => {

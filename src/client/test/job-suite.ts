@@ -1,4 +1,4 @@
-/** The promises of jobs and presence that every client keeps, also one of a real etcd. */
+/** Job and presence guarantees that hold for every client, including one connected to a real etcd. */
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../../host/test/until.ts";
@@ -8,7 +8,7 @@ import { abortOf, gate, queued } from "./waiting.ts";
 
 export const jobSuite: readonly ClientCase[] = [
   {
-    name: "a singleton is handed over only after its function has settled, which can write until then",
+    name: "a singleton is transferred only after its function settles, and can write until then",
     run: async (client) => {
       const cleanup = gate();
       const first = client.singleton("one", async ({ signal, txn }) => {
@@ -32,7 +32,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a singleton restarts after it has returned, thrown or lost its lock, and each error is told once",
+    name: "a singleton restarts after returning, throwing or losing its lock, and each error is reported once",
     run: async (client) => {
       const errors: unknown[] = [];
       let runs = 0;
@@ -50,7 +50,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "the error of a job becomes a process warning if there is no onError, or if that fails too",
+    name: "a job's error becomes a process warning if onError is missing or also fails",
     run: async (client) => {
       const causes: unknown[] = [];
       const onWarning = (warning: Error): number => causes.push(warning.name === "DEngineWarning" && warning.cause);
@@ -66,7 +66,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "each tick of a schedule is started once or reported, also when the job is handed over",
+    name: "each scheduled occurrence is started once or reported, even across a job transfer",
     run: async (client) => {
       const ticks: number[] = [];
       const ranOn: number[] = [];
@@ -86,7 +86,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a registered key comes back with its latest value after its lease or itself was removed",
+    name: "a registered key is restored with its latest value after it or its lease is removed",
     run: async (client) => {
       const presence = await client.register("service/a", "one");
       assert.deepEqual([presence.key, presence.state], ["service/a", "present"]);
@@ -104,7 +104,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a registered key is never taken back from another process",
+    name: "a registered key is never reclaimed from another process",
     run: async (client) => {
       const oldest = await client.register("shared", "oldest");
       await using older = await client.register("shared", "older");
@@ -119,7 +119,7 @@ export const jobSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "jobs and presence refuse bad arguments at the call",
+    name: "jobs and presence reject invalid arguments at the call site",
     run: async (client) => {
       const invalid = code("INVALID_ARGUMENT");
       assert.throws(() => Reflect.apply(client.schedule, client, ["late", "0 3 * * *", () => {}, { timeZone: "UTC" }]), invalid);

@@ -1,4 +1,4 @@
-/** The promises of locks and elections that every client keeps, also one of a real etcd. */
+/** Lock and election guarantees that hold for every client, including one connected to a real etcd. */
 import assert from "node:assert/strict";
 import { hostname } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -7,12 +7,12 @@ import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";
 import { abortOf, gate, queued } from "./waiting.ts";
 
-/** No lease with this time to live runs out or is renewed during a test. */
+/** A TTL long enough that no lease expires or is renewed during a test. */
 const LONG = { ttlMs: 600_000 };
 
 export const lockSuite: readonly ClientCase[] = [
   {
-    name: "a lock is the key NAME/LEASE, its token is the key's create revision, and a release leaves nothing",
+    name: "a lock is the key NAME/LEASE, its fencing token is the create revision, and releasing it leaves nothing",
     run: async (client) => {
       const lock = await client.lock("scheme");
       const kv = (await client.get(lock.key))!;
@@ -34,7 +34,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "forty callers hold one lock one after another, with rising tokens",
+    name: "40 callers hold one lock in turn, with increasing fencing tokens",
     run: async (client) => {
       const tokens: number[] = [];
       const add = async ({ token }: { readonly token: number }): Promise<void> => {
@@ -48,7 +48,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "other keys below the name of a lock hold nobody up, and hide no holder",
+    name: "unrelated keys under a lock's name neither block waiters nor hide the holder",
     run: async (client) => {
       await using lease = await client.lease(LONG);
       const clutter = (part: string): Promise<unknown> =>
@@ -70,7 +70,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "the signal of a lock aborts at once if its key is deleted or replaced, or its lease is revoked",
+    name: "a lock's signal aborts immediately if its key is deleted or replaced, or its lease is revoked",
     run: async (client) => {
       const ways = [
         (key: string) => client.delete(key),
@@ -98,14 +98,15 @@ export const lockSuite: readonly ClientCase[] = [
       assert.equal((await lock.txn(txn)).succeeded, true);
       const second = await lock.txn(txn);
       assert.ok(!second.succeeded && second.results[1]?.modRevision === second.revision);
-      // Both leave before the holder can hear of the deletion. etcd may apply them in either order.
+      // Both are sent before the holder can learn of the deletion. etcd may apply them in either
+      // order.
       const [deleted] = await Promise.all([client.delete(lock.key), lock.txn(txn).catch(code("LOST"))]);
       await assert.rejects(lock.txn(txn), { code: "LOST", mayHaveApplied: false });
       assert.ok((await client.get("guarded"))!.modRevision < deleted.revision);
     },
   },
   {
-    name: "a waiter that gives up leaves the queue and lets nobody pass the holder, whom TIMEOUT names",
+    name: "a waiter that aborts leaves the queue without letting others bypass the holder, whom TIMEOUT names",
     run: async (client) => {
       const [own, other] = [new AbortController(), new AbortController()];
       const holder = await client.lock("busy", { ...LONG, owner: "the billing pod", signal: own.signal });
@@ -123,7 +124,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a waiter whose key is deleted together with the holder's queues again",
+    name: "a waiter whose key is deleted along with the holder's requeues",
     run: async (client) => {
       await using first = await client.lock("swept", LONG);
       const waiter = client.lock("swept", LONG);
@@ -134,7 +135,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "withLock rejects with the function's own error, or else with LOST if the lock was lost",
+    name: "withLock rejects with the function's error, or otherwise with LOST if the lock was lost",
     run: async (client) => {
       assert.equal(await client.withLock("with", () => 7), 7);
       await client.withLock("with", (lock) => lock.release());
@@ -149,7 +150,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "heldMsMax takes the lock from a function that hangs, and withLock still waits for the function",
+    name: "heldMsMax takes the lock from a hung function, and withLock still waits for the function",
     run: async (client) => {
       const hang = gate();
       let signal: AbortSignal | undefined;
@@ -198,7 +199,7 @@ export const lockSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "locks and elections refuse bad arguments, and leave no key",
+    name: "locks and elections reject invalid arguments and leave no key",
     run: async (client) => {
       const invalid = code("INVALID_ARGUMENT");
       for (const name of ["", undefined, 7, "\ud800"]) await assert.rejects(client.lock(name as never), invalid);

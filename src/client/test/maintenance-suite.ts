@@ -1,4 +1,4 @@
-/** The promises of every client about the calls for operators. */
+/** Guarantees of the maintenance API that hold for every client. */
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -9,7 +9,7 @@ import type { ClientCase } from "./client-suite.ts";
 
 export const maintenanceSuite: readonly ClientCase[] = [
   {
-    name: "status() returns the revision, the number of keys and the sizes of the node that answers",
+    name: "status() returns the revision, key count and sizes of the responding node",
     run: async (client) => {
       const before = await client.maintenance.status();
       const { revision } = await client.put("status/a", "1");
@@ -27,7 +27,7 @@ export const maintenanceSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "the hash of a revision does not change with later writes, and is refused if the revision is compacted or in the future",
+    name: "the hash of a revision is unaffected by later writes, and is rejected for compacted or future revisions",
     run: async (client) => {
       const { revision } = await client.put("hash/a", "1");
       await client.get("hash/a", { minRevision: revision });
@@ -45,7 +45,7 @@ export const maintenanceSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a backup has everything at one revision, and restores to an engine with the same data",
+    name: "a backup has everything at one revision and restores to an engine with the same data",
     run: async (client) => {
       const value = "v".repeat(2_000);
       const puts = await Promise.all(Array.from({ length: 200 }, (_, i) => client.put(`backup/${i}`, value)));

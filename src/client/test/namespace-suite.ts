@@ -1,11 +1,11 @@
-/** Tests the promises about its namespaces. */
+/** Tests the namespace guarantees. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";
 
 export const namespaceSuite: readonly ClientCase[] = [
   {
-    name: "a namespace reaches only the keys under its prefix, and everything means its prefix",
+    name: "a namespace reaches only keys under its prefix, even when asked for all keys",
     run: async (client) => {
       const outside = ["tenant.", "tenant/", "tenant0"];
       const lease = await client.lease({ ttlMs: 60_000 });
@@ -29,7 +29,7 @@ export const namespaceSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a namespace has locks and jobs of its own, and closing it ends only what it made",
+    name: "a namespace has its own locks and jobs, and closing it closes only what it created",
     run: async (client) => {
       const [one, other] = [client.namespace("space/1/"), client.namespace("space/2/")];
       const [lock, otherLock, innerLock] = await Promise.all([one.lock("l"), other.lock("l"), one.namespace("in/").lock("l")]);

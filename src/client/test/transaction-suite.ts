@@ -1,7 +1,4 @@
-/**
- * The promises of every client about transactions, range options, conditional puts and compaction.
- * They are part of the client suite.
- */
+/** The part of the client suite that covers transactions, range options, conditional puts and compaction. */
 import assert from "node:assert/strict";
 import { inspect } from "node:util";
 import { EngineError } from "../../errors.ts";
@@ -11,14 +8,14 @@ import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";
 import type { Comparison, Op } from "../transaction.ts";
 
-/** Returns the options of a key that lives for a minute. In an etcd it needs a lease for that. */
+/** Returns put options for a one-minute TTL, which on etcd requires a lease. */
 async function forAMinute(client: Client, server: "etcd" | undefined): Promise<PutOptions> {
   return server === "etcd" ? { lease: await client.lease({ ttlMs: 60_000 }) } : { ttlMs: 60_000 };
 }
 
 export const transactionSuite: readonly ClientCase[] = [
   {
-    name: "a transaction runs one of its branches at one revision, and each result has the type of its operation",
+    name: "a transaction runs one branch at one revision, and each result is typed by its operation",
     run: async (client) => {
       const { revision } = await client.put("txn/a", "1");
       const taken = await client.txn({
@@ -89,7 +86,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "the comparisons of a nested transaction see the data from before the outer transaction",
+    name: "a nested transaction's comparisons see the data from before the outer transaction",
     run: async (client) => {
       const { succeeded, results } = await client.txn({
         success: [
@@ -111,7 +108,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a transaction that only reads makes no revision, and reads everything at one revision",
+    name: "a read-only transaction creates no revision and reads everything at one revision",
     run: async (client) => {
       await client.put("read/a", "1");
       const { revision } = await client.put("read/b", "2");
@@ -135,7 +132,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "an invalid transaction is refused, and nothing is written",
+    name: "an invalid transaction is rejected, and nothing is written",
     run: async (client) => {
       const { revision } = await client.put("bad/a", "1");
       const invalid = async (ops: readonly Op[], compare: readonly unknown[] = []): Promise<void> => {
@@ -174,7 +171,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "of many transactions with the same comparisons, exactly one succeeds at a time",
+    name: "exactly one of many transactions with the same comparisons succeeds at a time",
     run: async (client) => {
       await client.put("transfer/a", "100");
       await client.put("transfer/b", "0");
@@ -204,7 +201,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "update() calls its function again if somebody else has written the key meanwhile",
+    name: "update() calls its function again after a concurrent write to the key",
     run: async (client, server) => {
       const add = (): Promise<unknown> => client.update("update/n", (current) => String(Number(current?.text() ?? "0") + 1));
       await Promise.all(Array.from({ length: 25 }, add));
@@ -237,7 +234,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a put can keep the key's present value or its lease",
+    name: "a put can keep the key's current value or lease",
     run: async (client, server) => {
       await client.put("keep/a", "1", await forAMinute(client, server));
       const lease = (await client.get("keep/a"))?.lease;
@@ -257,7 +254,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a range can be sorted by any property in both directions, and filtered by revisions",
+    name: "a range can be sorted by any property in either direction and filtered by revision",
     run: async (client) => {
       const { revision } = await client.put("sort/c", "1");
       await client.put("sort/a", "3");
@@ -279,7 +276,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "getMany() can read a past revision, and an eventual read is not older than stalenessMsMax",
+    name: "getMany() can read a past revision, and an eventual read is no staler than stalenessMsMax",
     run: async (client) => {
       const { revision } = await client.put("then/a", "old");
       const written = await client.txn({
@@ -305,7 +302,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "after a compaction, its revision can be read, and earlier ones are refused with COMPACTED",
+    name: "after a compaction, its revision is readable and earlier ones are rejected with COMPACTED",
     run: async (client) => {
       const { revision } = await client.put("old/a", "1");
       await client.put("old/a", "2");
@@ -341,7 +338,7 @@ export const transactionSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a KeyValue has a readable form for JSON and for the console",
+    name: "a KeyValue is readable as JSON and in the console",
     run: async (client) => {
       const { revision } = await client.put("show", "text");
       await client.put(new Uint8Array([0xff]), new Uint8Array([0xfe]));

@@ -1,4 +1,4 @@
-/** Tests the promises about views. */
+/** Tests the view guarantees. */
 import assert from "node:assert/strict";
 import type { ClientCase } from "./client-suite.ts";
 import { code } from "./failing.ts";
@@ -8,9 +8,9 @@ const texts = (kvs: Iterable<KeyValue>): string[] => Array.from(kvs, (kv) => kv.
 
 export const viewSuite: readonly ClientCase[] = [
   {
-    name: "a view begins with all earlier writes, is sorted by bytes, and shows one's own writes after at()",
+    name: "a view begins with all earlier writes, sorts bytewise, and reflects the caller's writes after at()",
     run: async (client) => {
-      // As UTF-16, the third key would come before the second.
+      // In UTF-16 order, the third key would sort before the second.
       const keys = ["view/a", "view/\uffff", "view/\u{10000}", Buffer.from("view/\xff", "latin1")];
       for (const at of [2, 0, 3, 1]) await client.put(keys[at]!, String(at));
       const view = await client.view({ prefix: "view/" });
@@ -23,7 +23,8 @@ export const viewSuite: readonly ClientCase[] = [
       assert.deepEqual(texts(view.range({ start: "view/b", end: keys[2]! })), ["b", "1"]);
       assert.deepEqual(texts(before), ["0", "1", "2", "3"], "a loop stays at the revision at which it began");
       const elsewhere = await client.put("beside-the-view", "");
-      // Only progress can take a view beyond its own last change. An old etcd refuses it.
+      // Only a progress notification can advance a view past its last change. Older etcd versions
+      // reject the request.
       await using watch = client.watch("beside-the-view");
       await watch.requestProgress();
       await view.at(elsewhere.revision);
@@ -32,7 +33,7 @@ export const viewSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "nothing that a view hands out can alter it",
+    name: "a view cannot be mutated through the values that it returns",
     run: async (client) => {
       const view = await client.view("frozen/a");
       const changes = view.changes();
@@ -53,7 +54,7 @@ export const viewSuite: readonly ClientCase[] = [
     },
   },
   {
-    name: "a wait for a view ends with its timeout, with its signal, and when the view is closed",
+    name: "waiting on a view ends on timeout, on abort, or when the view closes",
     run: async (client) => {
       await client.put("ended/a", "1");
       const view = await client.view({ prefix: "ended/" });

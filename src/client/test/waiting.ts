@@ -1,4 +1,4 @@
-/** Lets the suites of locks and jobs wait for what happens in real time. */
+/** Real-time wait helpers for the lock and job suites. */
 import { once } from "node:events";
 import { until } from "../../host/test/until.ts";
 import type { Client } from "../client.ts";
@@ -7,12 +7,12 @@ export async function abortOf(signal: AbortSignal): Promise<void> {
   if (!signal.aborted) await once(signal, "abort");
 }
 
-/** Waits until there are so many keys below NAME/. */
+/** Waits until there are exactly `keys` keys under NAME/. */
 export function queued(client: Client, name: string, keys: number): Promise<void> {
   return until(async () => (await client.count({ prefix: `${name}/` })) === keys);
 }
 
-/** Returns a promise, and the function that resolves it. */
+/** Returns a promise and the function that resolves it. */
 export function gate(): { readonly opened: Promise<void>; readonly open: () => void } {
   let open!: () => void;
   const opened = new Promise<void>((resolve) => (open = resolve));

@@ -1,7 +1,6 @@
 /**
- * One message of the node in the log of a feed (feed.ts). Thousands of watches may read it. So its
- * events are unpacked only once, when the first reader needs them. Each reader then gets its own
- * objects.
+ * One message from the node in a feed's log (feed.ts). Thousands of watches may read it, so its
+ * events are decoded once, on first use. Each reader then gets its own objects.
  */
 import { decodeText } from "../../host/text.ts";
 import type { Watched } from "../../node/context/boundary.ts";
@@ -10,25 +9,25 @@ import { decodeKv, type UnpackedKv } from "../../core/kv/table/packed-kv.ts";
 import type { WatchBatch, WatchEvent } from "../watch.ts";
 import { createKeyValueOf, createDeletion } from "../decoded-kv.ts";
 
-/** The memory of an entry besides its bytes. */
+/** Memory overhead per entry. */
 const ENTRY_BYTES = 200;
 
-/** The response that a front end has made of some entries, for all its clients. */
+/** A response that a server thread encoded from a run of entries, shared by all its clients. */
 export interface SharedResponse {
-  /** The place behind the last entry that it has. */
+  /** The position after the last included entry. */
   readonly next: number;
-  /** It is true if no further entry can be added. */
+  /** Whether no more entries fit. */
   readonly isFull: boolean;
   readonly encoded: Uint8Array;
 }
 
 export class FeedEntry {
   readonly watched: Watched;
-  /** For progress that nobody has read yet, this becomes the latest revision. */
+  /** For an unread progress entry, this advances to the latest revision. */
   revision: number;
-  /** Only for "progress": true if nobody has asked for it. */
+  /** For "progress" only: whether it was unsolicited. */
   isPeriodic: boolean;
-  /** The number of watches that are sent this entry next. */
+  /** Number of watches positioned at this entry. */
   members = 0;
   response: SharedResponse | undefined;
   #events: readonly UnpackedEvent[] | undefined;
@@ -40,12 +39,12 @@ export class FeedEntry {
     this.isPeriodic = isPeriodic;
   }
 
-  /** The memory that the entry takes. */
+  /** The entry's memory footprint. */
   get bytes(): number {
     return ENTRY_BYTES + this.watched.bytes.byteLength + (this.response === undefined ? 0 : this.response.encoded.length);
   }
 
-  /** Only for "reset". The result has views. */
+  /** For "reset" only. The result contains views. */
   kvs(): UnpackedKv[] {
     const { bytes, count } = this.watched;
     const kvs: UnpackedKv[] = [];
@@ -57,7 +56,7 @@ export class FeedEntry {
     return kvs;
   }
 
-  /** Returns an entry without the first events. Returns undefined if nothing is left. */
+  /** Returns the entry minus its first `skip` events, or undefined if none remain. */
   without(skip: number): FeedEntry | undefined {
     const { bytes, count } = this.watched;
     if (skip === count) return undefined;
@@ -67,15 +66,14 @@ export class FeedEntry {
   }
 
   /**
-   * Only for "events". Returns a batch for one reader. If there are many readers, `isShared` says
-   * that each key is turned into text only once.
+   * For "events" only. Returns a batch for one reader. With many readers, pass `isShared` to decode
+   * each key only once.
    */
   batch(isShared: boolean): WatchBatch {
     const { revision, more } = this.watched;
     const unpacked = (this.#events ??= unpackEvents(this.watched));
     const keys = (this.#keys ??= unpacked.map(({ kv }) => (isShared ? (decodeText(kv.key) ?? kv.key) : kv.key)));
-    // Most revisions have one event. An array that begins empty and grows would reserve room for
-    // many.
+    // Most revisions have one event, and pushing onto an empty array would overallocate.
     const events = [eventOf(unpacked[0]!, keys[0]!)];
     for (let i = 1; i < unpacked.length; i++) events.push(eventOf(unpacked[i]!, keys[i]!));
     return more ? { kind: "events", revision, events, more } : { kind: "events", revision, events };

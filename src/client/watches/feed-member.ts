@@ -1,7 +1,7 @@
 /**
- * One watch of this thread: its reader, and its place in a feed (feed.ts). A watch that begins at
- * the present joins the feed of all others that want the same. A watch that begins in the past, or
- * whose reader was too slow, reads alone until it has caught up with the others.
+ * One watch on this thread: its reader and its position in a feed (feed.ts). A watch that starts at
+ * the current revision joins the feed shared by identical watches. One that starts in the past, or
+ * whose reader was too slow, reads from a private feed until it catches up.
  */
 import { withShortBounds } from "../../core/kv/limits.ts";
 import { asEngineError, type EngineError } from "../../errors.ts";
@@ -13,37 +13,36 @@ import type { LocalWatches, WatchOrder } from "./watches.ts";
 import type { Need } from "../../core/kv/accounts/judge.ts";
 import { WaitingReader, type WatchRights } from "./judged-watch.ts";
 
-/** Gets what a watch is sent. */
+/** The consumer of a watch. */
 export interface WatchReader {
   /**
-   * It is true for a reader that is sent several revisions together, and large ones as a whole.
-   * Each other reader takes one message of the node after another.
+   * Whether the reader takes several revisions at a time, and large revisions whole. Other readers
+   * take the node's messages one by one.
    */
   readonly gathers: boolean;
-  /** Tells whether the reader can take something. If not, it must call wake() as soon as it can. */
+  /** Returns whether the reader can accept more. If not, it must call wake() as soon as it can. */
   isReady(): boolean;
-  /** Says that every event after `revision` will follow. It is called once, before all others. */
+  /** Signals that every event after `revision` will follow. Called once, before any other callback. */
   onRegistered(revision: number): void;
   /**
-   * Takes entries of the feed, from the one at `at` on, and not beyond `end`. They are events, or
-   * the parts of a reset. Returns the place of the first entry that was not taken. If it is `at`,
-   * the reader waits for more. Returns READ_ALONE if it can take the entry only from a feed of its
-   * own.
+   * Consumes feed entries (events or parts of a reset) from position `at` up to `end`. Returns the
+   * position of the first unconsumed entry, `at` itself to wait for more, or READ_ALONE if the
+   * entry can only be consumed from a private feed.
    */
   take(feed: WatchFeed, at: number, end: number): number;
-  /** Says that there are no other events up to this revision. */
+  /** Signals that there are no further events up to this revision. */
   onProgress(revision: number): void;
-  /** Says that the watch has ended because the history that it needs is gone. */
+  /** Signals that the watch has ended because the history it needs was compacted. */
   onCompacted(compactRevision: number): void;
-  /** Says that nothing more will come. What has come before can still be taken. */
+  /** Signals that nothing more will arrive. Earlier entries can still be consumed. */
   onEnd(error: EngineError): void;
 }
 
-/** WatchReader.take() returns this if the reader can take an entry only from a feed of its own. */
+/** Returned by WatchReader.take() if the reader needs a private feed for an entry. */
 export const READ_ALONE = -1;
 
 export class FeedMember {
-  /** Another reader stands in while the rights of the watch are not known. */
+  /** Replaced by a placeholder while authorization is pending. */
   reader: WatchReader;
   readonly #rights: WatchRights | undefined;
   #releaseRights: (() => void) | undefined;
@@ -51,35 +50,28 @@ export class FeedMember {
   #order: WatchOrder;
   #isOpen = false;
   #isRegistered = false;
-  /** How many restores there had been when the revisions of this watch began. */
+  /** The restore count that this watch's revisions belong to. */
   #restores: number;
-  /** It is true if the watch has begun again after a restore. */
+  /** Whether the watch was restarted after a restore. */
   isRestored = false;
-  /**
-   * The revision of the data when progress was asked for. Undefined if there is nothing to answer.
-   */
+  /** The store revision when progress was requested, or undefined if no request is pending. */
   #askedAt: number | undefined;
-  /**
-   * How many events of the revision after `told` were taken. It is above 0 only between two parts.
-   */
+  /** Events consumed from the revision after `told`. Nonzero only between two parts of a revision. */
   #taken = 0;
-  /**
-   * How many events of that revision come again, because the watch has left its feed between two
-   * parts.
-   */
+  /** Events of that revision that will be redelivered because the watch left its feed between parts. */
   #repeated = 0;
-  /** Everything up to this revision was taken or is not needed. */
+  /** Everything up to this revision has been consumed or is not needed. */
   told = 0;
-  /** These belong to the feed. `at` is the place of the entry that is sent next. */
+  /** Managed by the feed. `at` is the position of the next entry to deliver. */
   feed: WatchFeed | undefined = undefined;
   at = 0;
   isQueued = false;
-  /** It is true while the reader is not ready. */
+  /** Set while the reader is not ready. */
   isBlocked = false;
-  /** The reader needs more than the log had when it ended at this place. */
+  /** The log head at which the reader started waiting for more entries. */
   waitsAt = -1;
 
-  /** Without `rights`, the watch is the application's. */
+  /** Without `rights`, the watch runs as the application. */
   constructor(watches: LocalWatches, order: WatchOrder, reader: WatchReader, rights?: WatchRights) {
     this.#rights = rights;
     this.#watches = watches;
@@ -88,12 +80,12 @@ export class FeedMember {
     this.#restores = watches.restores;
   }
 
-  /** Tells whether there is something to take, or may be. */
+  /** Whether there may be entries left to consume. */
   get hasMore(): boolean {
     return this.feed !== undefined && this.at !== this.feed.head;
   }
 
-  /** Opens the watch. It must be called once. The reader may be called before this returns. */
+  /** Opens the watch. Must be called exactly once. The reader may be invoked before this returns. */
   open(): void {
     const refusal = this.#watches.admit();
     if (refusal !== undefined) {
@@ -107,14 +99,15 @@ export class FeedMember {
 
   #joinFeed(): void {
     const { fromRevision, initial } = this.#order;
-    // In the past, readers that take one message after another would only lose each other's pace.
+    // When replaying history, one-by-one readers would only drift apart, so they do not share a
+    // feed.
     const isShared = !initial && (fromRevision === undefined || this.reader.gathers);
     if (fromRevision !== undefined) this.told = fromRevision - 1;
     const known = isShared ? this.#watches.findFeed(this.#order) : undefined;
     if (fromRevision !== undefined && known?.joinBehind(this) === true) return;
     const feed = fromRevision === undefined && known !== undefined ? known : this.#watches.openFeed(this.#order);
     if (isShared && feed !== known) this.#watches.share(feed, fromRevision === undefined);
-    // All members use the same bounds, so that a long key is held only once.
+    // Share the feed's range bounds, so that a large key is stored only once.
     this.#order = feed.order;
     feed.join(this, this.#watches.revision());
   }
@@ -125,7 +118,7 @@ export class FeedMember {
     let isWanted = true;
     const deny = (error: unknown): void => {
       if (!isWanted) return;
-      // Drop the events that the reader has not taken yet, because it has lost the right to them.
+      // Drop unconsumed events, because the reader is no longer permitted to see them.
       this.close();
       reader.onEnd(asEngineError(error));
     };
@@ -137,14 +130,15 @@ export class FeedMember {
       }
       return this.#joinFeed();
     }
-    // A watch that will probably be denied must cost the node nothing, because strangers can ask for it.
+    // A watch that will probably be denied must cost the node nothing, because unauthenticated
+    // clients can request one.
     const isPutOff = rights.seemsDenied(needs);
     const waiting = new WaitingReader(reader);
     this.reader = waiting;
     this.#releaseRights = () => (isWanted = false);
     const onAdmitted = (): void => {
       if (!isWanted) return;
-      // The accounts may have changed since the watch was admitted.
+      // Users and roles may have changed since the watch was admitted.
       if (!rights.allows(needs)) return void rights.admit(needs).then(onAdmitted).catch(deny);
       this.#releaseRights = rights.holdWatch(needs, deny);
       this.reader = reader;
@@ -169,7 +163,7 @@ export class FeedMember {
     this.feed?.wake(this);
   }
 
-  /** Throws UNSUPPORTED if the server cannot tell progress. */
+  /** Throws UNSUPPORTED if the server cannot report progress. */
   requestProgress(): void {
     const { progressRefusal } = this.#watches;
     if (progressRefusal !== undefined) throw copyOf(progressRefusal);
@@ -178,8 +172,8 @@ export class FeedMember {
   }
 
   /**
-   * Returns the entry without the events that come again. A reader that takes one entry after
-   * another must call this for each. Returns undefined if nothing is left.
+   * Strips redelivered events from an entry, returning undefined if none remain. A one-by-one
+   * reader must call this for every entry.
    */
   unrepeated(entry: FeedEntry): FeedEntry | undefined {
     if (this.#repeated === 0 || entry.watched.what !== "events") return entry;
@@ -188,7 +182,7 @@ export class FeedMember {
     return entry.without(skip);
   }
 
-  // The feed calls the following methods.
+  // The following methods are called by the feed.
 
   onRegistered(revision: number): void {
     if (this.#isRegistered) return;
@@ -204,7 +198,7 @@ export class FeedMember {
   }
 
   onProgress(revision: number, isPeriodic: boolean): void {
-    // Another watch of the feed may have asked earlier. That answer may be too old for this one.
+    // The response to an earlier request by another watch on the feed may be too old for this one.
     const isAnswer = this.#askedAt !== undefined && revision >= this.#askedAt;
     if (isAnswer) this.#askedAt = undefined;
     if (isAnswer || (isPeriodic && this.#order.progressMs > 0)) this.reader.onProgress(revision);
@@ -220,7 +214,7 @@ export class FeedMember {
     this.reader.onCompacted(compactRevision);
   }
 
-  /** Reads on alone: first these entries, and then history. */
+  /** Continues on a private feed, first with the given entries and then from history. */
   readAlone(next: readonly FeedEntry[] = []): void {
     if (!this.#isOpen) return;
     const { ended } = this.#watches;
@@ -238,7 +232,7 @@ export class FeedMember {
     this.#watches.openFeed(this.#order, next).joinFirst(this);
   }
 
-  /** The cluster was restored. That is a gap, unless the watch has had no revision yet. */
+  /** Restarts after a cluster restore, which counts as a gap unless the watch has no revision yet. */
   #beginAgain(): void {
     this.#restores = this.#watches.restores;
     if (this.#isRegistered || this.#order.fromRevision !== undefined) {

@@ -5,7 +5,7 @@ import { internalsOf } from "../opening/engine-internals.ts";
 import { Replicas } from "../recipes/test/replicas.ts";
 import { FeedMember, type WatchReader } from "./feed-member.ts";
 
-test("a reader that declines events and is woken while its feed rests gets all of them", async (context) => {
+test("a reader that declines events and is woken while its feed is throttled receives all of them", async (context) => {
   const sim = await Replicas.open(context);
   const [engine] = sim.engines;
   const taken: number[] = [];
@@ -14,7 +14,7 @@ test("a reader that declines events and is woken while its feed rests gets all o
     gathers: true,
     isReady: () => true,
     take(feed, at) {
-      // After a pass as slow as this, the feed rests.
+      // A pass this slow throttles the feed.
       feed.spentMs = 100;
       if (isDeclining) return at;
       taken.push(feed.entry(at).revision);

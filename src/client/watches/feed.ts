@@ -1,14 +1,15 @@
 /**
- * One watch of the node for all watches of this thread that want the same. Its messages are kept in
- * a short log, in which each watch has a place (feed-member.ts). In each pass, every watch is sent
- * what follows its place. So revisions that come faster than they can be sent leave together.
+ * Fans out a single watch on the node to all identical watches on this thread. Its messages are
+ * kept in a short log, in which each watch has a position (feed-member.ts). Each pass delivers to
+ * every watch whatever follows its position, so revisions that arrive faster than they can be
+ * delivered are batched.
  *
- * A watch that is not ready does not delay the others. The log is bounded. A watch that needs an
- * entry which was dropped reads history alone, through a feed of its own, and joins the others
- * again when it has caught up. So does a watch that begins in the past.
+ * A slow watch does not delay the others, and the log is bounded. A watch that needs an evicted
+ * entry, or that starts in the past, reads history through a private feed and joins the others once
+ * it has caught up.
  *
- * If a feed has a single watch, nothing is dropped. The node gets its credit back only for what
- * that watch has taken, and waits.
+ * A feed with a single watch evicts nothing and applies backpressure instead: the node gets credit
+ * back only for what the watch has consumed.
  */
 import type { EngineError } from "../../errors.ts";
 import type { Watched } from "../../node/context/boundary.ts";
@@ -16,81 +17,76 @@ import { FeedEntry, type SharedResponse } from "./feed-entry.ts";
 import type { FeedMember } from "./feed-member.ts";
 import type { LocalWatches, WatchOrder } from "./watches.ts";
 
-/** The bound on the log of one feed, for a reader that gathers, and for each other reader. */
+/** Limits on a feed's log: overall if any reader batches, and otherwise per reader. */
 const GATHERED_LOG_BYTES_MAX: number = 16 << 20;
 const READER_LOG_BYTES_MAX: number = 256 << 10;
 /**
- * A reader that gathers is sent the past in portions of about so many revisions and bytes. A
- * revision that comes in parts may have more bytes.
+ * Approximate size, in revisions and bytes, of the chunks in which a batching reader receives
+ * history. A multi-part revision may be larger.
  */
 export const PORTION_REVISIONS_MAX = 1_000;
 const PORTION_BYTES_MAX = 2_097_152;
 export const WHOLE_BYTES_MAX: number = 8 << 20;
-/** The node charges a watch so much credit for each message, besides its bytes. */
+/** Credit that the node charges per message, in addition to its bytes. */
 const MESSAGE_CREDIT_BYTES = 64;
 /**
- * After a long pass comes a rest of this many times its duration, if some readers gather. Then
- * other calls can use the thread, and more revisions leave together.
+ * If any reader batches, a long pass is followed by a pause of this multiple of its duration, which
+ * frees the thread for other calls and lets more revisions be batched.
  */
 const REST_SHARE = 3;
 const REST_MS_MAX = 20;
 
 export class WatchFeed {
-  /** The id of the watch at the node. */
+  /** The watch's ID on the node. */
   readonly id: number;
   readonly order: WatchOrder;
   readonly creditBytes: number;
-  /** It is true if the feed has caught up with the present. Else it reads history. */
+  /** Whether the feed has caught up with the current revision, as opposed to replaying history. */
   isLive = false;
-  /** Other watches that want what this text says may join. It is undefined if nobody may. */
+  /** The key under which identical watches can join, or undefined if the feed is not shared. */
   key: string | undefined = undefined;
   readonly #watches: LocalWatches;
   readonly #members = new Set<FeedMember>();
-  /** The number of members whose readers gather. */
+  /** Number of members with batching readers. */
   #gathering = 0;
   #isRegistered = false;
-  /** It is true when nothing more comes from the node. */
+  /** Set once nothing more will arrive from the node. */
   #isOver = false;
-  /** The members that are sent something in this pass, in turns, and the index of the next one. */
+  /** The members to serve in this pass, round-robin, and the index of the next one. */
   #queue: FeedMember[] = [];
   #next = 0;
   /**
-   * The state of the pass. After it, other feeds have their turn before the next pass. It sends the
-   * entries before #passHead.
+   * State of the current pass, which delivers the entries before #passHead. Other feeds are served
+   * before the next pass.
    */
   #pass: "beginning" | "serving" | "resting" | "done" = "done";
   #passHead = 0;
   #log: (FeedEntry | undefined)[] = [];
-  /**
-   * The number of dropped entries at the beginning of #log, and the place of the first entry that
-   * is left.
-   */
+  /** Number of evicted slots at the start of #log, and the position of the first remaining entry. */
   #gone = 0;
   #first = 0;
-  /** The number of members that have been sent everything. */
+  /** Number of members that are fully caught up. */
   #atHead = 0;
   #bytes = 0;
-  /**
-   * The credit that the node has charged for the entries of the log, and what it has not got back.
-   */
+  /** Credit that the node charged for the entries in the log, and credit not yet returned to it. */
   #chargedBytes = 0;
   #owedBytes = 0;
-  /** The bytes that the log takes beyond that credit. The sum over all feeds is bounded. */
+  /** Log bytes not covered by that credit. The total across all feeds is bounded. */
   #heldBytes = 0;
   /** All events after this revision are in the log. */
   #lostRevision = 0;
   #lastRevision = 0;
-  /** The revision of the data when the node was asked for progress. 0 if it has answered. */
+  /** The store revision when progress was requested from the node, or 0 once it has responded. */
   #askedAt = 0;
   /**
-   * These belong to LocalWatches: whether the feed has work, how long the present pass has taken,
-   * and the credit that goes back to the node soon.
+   * Managed by LocalWatches: whether the feed has work, the time spent in the current pass, and the
+   * credit about to be returned to the node.
    */
   isBusy = false;
   spentMs = 0;
   paidBytes = 0;
 
-  /** `entries` are what the first member still needs from another feed. */
+  /** `entries` are those that the first member still needs from its previous feed. */
   constructor(
     watches: LocalWatches,
     { id, order, creditBytes }: { readonly id: number; readonly order: WatchOrder; readonly creditBytes: number },
@@ -103,7 +99,7 @@ export class WatchFeed {
     for (const { watched } of entries) this.#push(new FeedEntry(watched));
   }
 
-  /** The credit that the node has charged and not got back. */
+  /** Credit that the node has charged and that has not been returned. */
   get owedBytes(): number {
     return this.#owedBytes;
   }
@@ -116,25 +112,25 @@ export class WatchFeed {
     return this.#next < this.#queue.length;
   }
 
-  /** The place behind the last entry. */
+  /** The position after the last entry. */
   get head(): number {
     return this.#first + this.#log.length - this.#gone;
   }
 
-  /** Tells whether more entries may come before the present ones are taken. */
+  /** Whether more entries may arrive before the current ones are consumed. */
   get mayGrow(): boolean {
     return this.#owedBytes === 0 && !this.#isOver;
   }
 
   /**
-   * The size of the portions in which the past is sent. If each watch of this thread is sent one,
-   * they still fit into the memory.
+   * Chunk size for replaying history, chosen so that one chunk per watch on this thread fits in the
+   * memory budget.
    */
   get portionBytes(): number {
     return Math.min(PORTION_BYTES_MAX, Math.floor(this.#watches.bytesMax / this.#watches.count));
   }
 
-  /** Tells whether several watches read the same entries. */
+  /** Whether several watches share the entries. */
   get hasMany(): boolean {
     return this.#members.size > 1;
   }
@@ -143,27 +139,27 @@ export class WatchFeed {
     return this.#log[at - this.#first + this.#gone]!;
   }
 
-  /** Keeps a response for the other readers of this entry. */
+  /** Caches a response for the entry's other readers. */
   keep(entry: FeedEntry, response: SharedResponse): void {
     this.#bytes -= entry.bytes;
     entry.response = response;
     this.#bytes += entry.bytes;
   }
 
-  /** Adds the first watch, which begins with the first entry. */
+  /** Adds the first watch, positioned at the first entry. */
   joinFirst(member: FeedMember): void {
     this.#add(member, this.#first);
   }
 
-  /** Adds a watch that begins at the present. `revision` is the revision of the data. */
+  /** Adds a watch that starts at the current store revision, `revision`. */
   join(member: FeedMember, revision: number): void {
     this.#add(member, this.head);
     if (this.#isRegistered) member.onRegistered(Math.max(revision, this.#lastRevision));
   }
 
   /**
-   * Adds a watch that has got everything up to member.told, or does not want it. Returns false if
-   * the log does not have all later events.
+   * Adds a watch that needs only the events after member.told. Returns false if the log does not
+   * have all of them.
    */
   joinBehind(member: FeedMember): boolean {
     const { told } = member;
@@ -182,26 +178,26 @@ export class WatchFeed {
     else this.#settle();
   }
 
-  /** Asks for progress, for a member that asked when the data was at this revision. */
+  /** Requests progress for a member that asked when the store was at `revision`. */
   requestProgress(revision: number): void {
-    // An earlier question at the same revision will answer both.
+    // A pending request at the same revision covers this one too.
     if (this.#askedAt >= revision || this.#isOver) return;
     this.#askedAt = revision;
     this.#watches.requestProgress(this);
   }
 
   /**
-   * Must be called when a member's reader is ready again. It is served at once, so that the caller
-   * sees whether the reader can take more.
+   * Must be called when a member's reader becomes ready again. Serves it immediately, so that the
+   * caller can see whether the reader can accept more.
    */
   wake(member: FeedMember): void {
     member.isBlocked = false;
-    // The reader may have declined entries for a reason of its own, which no longer holds.
+    // The reader's own reason for declining entries may no longer apply.
     member.waitsAt = -1;
     this.#serve(member);
   }
 
-  /** Sends something to the next member. Returns the number of bytes. */
+  /** Serves the next member and returns the number of bytes delivered. */
   serve(): number {
     if (this.#pass === "beginning") {
       this.#pass = "serving";
@@ -233,8 +229,8 @@ export class WatchFeed {
     try {
       bytes = this.#send(member);
     } catch (error) {
-      // There may be no memory for the response. The other members must still get theirs. No caller
-      // could catch the error, because this may run in a timer or a promise.
+      // Allocating the response may fail, which must not affect the other members. This may run in
+      // a timer or promise callback, where no caller could catch the error.
       member.close();
       reader.onEnd(error as EngineError);
     }
@@ -248,7 +244,7 @@ export class WatchFeed {
     return bytes;
   }
 
-  /** Must be called when the queue is empty. Begins a rest or the next pass. */
+  /** Must be called when the queue is empty. Starts a pause or the next pass. */
   onServed(): void {
     if (this.#pass !== "serving") return;
     const restMs = this.#gathering === 0 ? 0 : Math.min(REST_MS_MAX, Math.floor(this.spentMs * REST_SHARE));
@@ -261,10 +257,7 @@ export class WatchFeed {
     this.#watches.clock.setTimer(restMs, () => this.#beginPass()).unref?.();
   }
 
-  /**
-   * Gives a turn to every member that has not been sent everything. Later events wait for the next
-   * pass.
-   */
+  /** Enqueues every member that is behind. Later events wait for the next pass. */
   #beginPass(): void {
     const { head } = this;
     this.#pass = "done";
@@ -273,7 +266,7 @@ export class WatchFeed {
     for (const member of this.#members) {
       if (member.at !== head && member.waitsAt !== head && !member.isBlocked) this.#enqueue(member);
     }
-    // The members also get everything that arrives until the first of them has its turn.
+    // The pass also covers anything that arrives before its first member is served.
     if (this.hasWork) this.#pass = "beginning";
   }
 
@@ -283,14 +276,14 @@ export class WatchFeed {
     const { what, compactRevision } = entry.watched;
     if (what === "progress") {
       this.#move(member, at + 1);
-      // A watch may have joined at a later revision than the one of this entry. A watch alone may
-      // wait for a revision that is yet to come.
+      // A watch may have joined at a revision later than this entry's. On a private feed, it may
+      // instead be waiting for a future revision.
       member.onProgress(this.isLive ? Math.max(entry.revision, told) : entry.revision, entry.isPeriodic);
       if (!this.isLive && member.feed === this) this.#onCaughtUp(member, entry.revision);
       return 0;
     }
     if (what === "ended") {
-      // Each member asks the node from its own place, and is told there.
+      // Each member retries from its own position and gets its own result from the node.
       if (this.isLive) this.#lose(member);
       else member.onCompacted(compactRevision);
       return 0;
@@ -311,15 +304,15 @@ export class WatchFeed {
     return entry.response === undefined ? entry.bytes : entry.response.encoded.length;
   }
 
-  /** Tells whether the log has what a reader that gathers wants to be sent together. */
+  /** Whether the log holds a complete chunk for a batching reader. */
   get #isPortion(): boolean {
     if (this.isLive || !this.mayGrow || this.#log.length - this.#gone >= PORTION_REVISIONS_MAX) return true;
     return this.#bytes >= this.portionBytes || this.#log.at(-1)!.watched.what !== "events";
   }
 
   /**
-   * The member has got everything up to this revision. It joins the feed that is at the present, or
-   * this one becomes that feed.
+   * Called when the member has everything up to `revision`. It joins the live feed, or this feed
+   * becomes the live one.
    */
   #onCaughtUp(member: FeedMember, revision: number): void {
     if (revision < member.told || this.#isOver) return;
@@ -345,7 +338,7 @@ export class WatchFeed {
       this.#enqueue(member);
     }
     this.#settle();
-    // The node had to wait for the first member, but does not wait for one of several.
+    // A sole member applies backpressure to the node, but one of several does not.
     this.#fit();
   }
 
@@ -397,12 +390,12 @@ export class WatchFeed {
     this.#owedBytes += creditBytes;
   }
 
-  /** Drops the entries that all members have been sent. */
+  /** Evicts entries that have been delivered to all members. */
   #trim(): void {
     while (this.head > this.#first && this.entry(this.#first).members === 0) this.#drop();
   }
 
-  /** Drops what is beyond the bounds. Members that still need it will read history. */
+  /** Evicts entries that exceed the limits. Members that still need them fall back to history. */
   #fit(): void {
     if (!this.hasMany) return;
     const bytesMax =
@@ -420,8 +413,8 @@ export class WatchFeed {
   }
 
   /**
-   * Lets the readers go that still need the first entry, if they do not gather. Each goes on alone
-   * with the next entries, because history may no longer have them.
+   * Detaches the non-batching readers that still need the first entry. Each takes its next entries
+   * to a private feed, because history may no longer have them.
    */
   #hasLeft(): boolean {
     if (this.entry(this.#first).members === 0 || this.#gathering === this.#members.size) return false;
@@ -435,7 +428,7 @@ export class WatchFeed {
     this.#bytes -= entry.bytes;
     this.#chargedBytes -= creditOf(entry);
     this.#lostRevision = Math.max(this.#lostRevision, entry.revision);
-    // The place of the entry stays for a while, but its bytes must go.
+    // The slot lingers for a while, but its bytes must be released now.
     this.#log[this.#gone] = undefined;
     this.#first++;
     this.#gone++;
@@ -448,7 +441,7 @@ export class WatchFeed {
     }
   }
 
-  /** Gives the node its credit back, but for what the only member has not taken. */
+  /** Returns credit to the node, except for what a sole member has not consumed. */
   #settle(): void {
     if (this.#isOver) return;
     const owed = this.hasMany ? 0 : Math.min(this.#owedBytes, Math.max(0, this.#chargedBytes - this.#room));
@@ -459,7 +452,7 @@ export class WatchFeed {
     this.#heldBytes = held;
   }
 
-  /** The bytes that the log may hold for its only member besides the credit. */
+  /** Bytes that the log may buffer for a sole member beyond its credit. */
   get #room(): number {
     if (this.#gathering === 0) return 0;
     const { bytes, bytesMax } = this.#watches;
@@ -467,14 +460,17 @@ export class WatchFeed {
     return Math.max(0, Math.min(free, this.#log.at(-1)?.watched.more === true ? WHOLE_BYTES_MAX : this.portionBytes));
   }
 
-  /** The member needs entries that are not here, or wants them in another way than the others. */
+  /**
+   * Moves a member to a private feed because the entries it needs are gone, or it needs them
+   * delivered differently.
+   */
   #lose(member: FeedMember): void {
     const next = member.reader.gathers ? [] : this.#nextEvents(member);
     this.leave(member);
     member.readAlone(next);
   }
 
-  /** Returns the next whole revisions that the log has for a member, up to the usual credit. */
+  /** Returns the member's next complete revisions from the log, up to the usual credit. */
   #nextEvents({ at, told }: FeedMember): readonly FeedEntry[] {
     const entries: FeedEntry[] = [];
     let whole = 0;
@@ -497,7 +493,7 @@ export class WatchFeed {
     this.#end();
   }
 
-  /** Nothing more comes from the node. The members can still read the log. */
+  /** Stops receiving from the node. Members can still read the log. */
   #end(): void {
     if (this.#isOver) return;
     this.#isOver = true;
@@ -509,7 +505,7 @@ export class WatchFeed {
     this.#isRegistered = true;
     this.#lostRevision = revision;
     this.#lastRevision = revision;
-    // A member may close others.
+    // Iterate over a copy, since a member may close others.
     for (const member of [...this.#members]) if (member.feed === this) member.onRegistered(revision);
     if (!this.isLive) this.requestProgress(this.#watches.revision());
   }
@@ -522,7 +518,7 @@ export class WatchFeed {
       return;
     }
     if (what === "ended" || (what === "reset" && this.isLive)) {
-      // Members that were in step with others are reset one by one, each from its own place.
+      // Members of a live feed are reset individually, each from its own position.
       this.#append(new FeedEntry(what === "ended" ? watched : { ...watched, what: "ended" }));
       this.#end();
       return;
@@ -536,7 +532,7 @@ export class WatchFeed {
     const isPeriodic = this.#askedAt === 0;
     this.#askedAt = 0;
     const last = this.#log.at(-1);
-    // If no member was sent the last entry yet, the new revision replaces it.
+    // Coalesce with the last progress entry if no member has received it yet.
     if (last === undefined || last.watched.what !== "progress" || this.#atHead > 0) {
       this.#append(new FeedEntry(watched, isPeriodic));
       return;
@@ -546,8 +542,8 @@ export class WatchFeed {
   }
 
   /**
-   * The engine has ended, or the node has refused the watch. Readers that wait are first sent what
-   * has come. The others can still take it.
+   * Called when the engine stops or the node rejects the watch. Waiting readers first get what has
+   * already arrived; the others can still consume it.
    */
   onEnd(error: EngineError): void {
     this.#end();

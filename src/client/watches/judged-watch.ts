@@ -1,22 +1,28 @@
-/** Judges the watch of a user: when it opens, and again whenever users or roles change. */
+/** Authorizes a user's watch when it opens, and again whenever users or roles change. */
 import type { Need } from "../../core/kv/accounts/judge.ts";
 import type { EngineError } from "../../errors.ts";
 import type { WatchReader } from "./feed-member.ts";
 
-/** The rights of one caller. auth/gate.ts describes the methods. */
+/** One caller's permissions. See auth/gate.ts for method documentation. */
 export interface WatchRights {
   allows(needs: readonly Need[]): boolean;
-  /** Tells whether the accounts are known, and deny this. A right may just have been granted elsewhere. */
+  /**
+   * Returns whether the auth cache is loaded and denies this. The permission may just have been
+   * granted elsewhere.
+   */
   seemsDenied(needs: readonly Need[]): boolean;
   admit(needs: readonly Need[]): Promise<void>;
-  /** Holds the rights, and counts the watch. Throws OVERLOADED if its user or a prefix may have no more. */
+  /**
+   * Monitors the permissions and counts the watch. Throws OVERLOADED if its user or a prefix is at
+   * its watch limit.
+   */
   holdWatch(needs: readonly Need[], onEnd: (error: EngineError) => void): () => void;
 }
 
 /**
- * Stands in for the reader of a watch whose rights are not known yet. Unless it seems denied, the
- * watch is opened at once, so that it misses no write that its caller makes next. But its reader learns
- * nothing until replay().
+ * A placeholder reader for a watch whose authorization is pending. Unless it appears to be denied,
+ * the watch opens immediately so that it does not miss its caller's next writes, but the real
+ * reader sees nothing until replay().
  */
 export class WaitingReader implements WatchReader {
   readonly gathers: boolean;
@@ -39,7 +45,7 @@ export class WaitingReader implements WatchReader {
     this.#registered = revision;
   }
 
-  // A feed tells these two only to a reader that is ready.
+  // A feed calls these two only on a ready reader.
   onProgress(): void {}
   onCompacted(): void {}
 
@@ -47,7 +53,7 @@ export class WaitingReader implements WatchReader {
     this.#end ??= error;
   }
 
-  /** Tells the real reader what has happened meanwhile. */
+  /** Replays the buffered notifications to the real reader. */
   replay(reader: WatchReader): void {
     if (this.#registered !== undefined) reader.onRegistered(this.#registered);
     if (this.#end !== undefined) reader.onEnd(this.#end);

@@ -1,7 +1,4 @@
-/**
- * A watch as the application sees it. It keeps nothing: it takes the entries of its feed when the
- * application asks for them.
- */
+/** The application's handle on a watch. It buffers nothing, pulling entries from its feed on demand. */
 import { EngineError } from "../../errors.ts";
 import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
 import { failure } from "../caller-stack.ts";
@@ -13,20 +10,20 @@ import type { WatchFeed } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
 import type { FeedMember, WatchReader } from "./feed-member.ts";
 
-/** Resolves a call of next(). If it gets a promise, the call settles as the promise does. */
+/** Resolves a next() call. Given a promise, the call adopts its outcome. */
 type Waiter = (result: IteratorResult<WatchBatch> | PromiseLike<never>) => void;
 
 export class LocalWatch implements Watch, WatchReader {
   readonly gathers = false;
   readonly #signal: AbortSignal | undefined;
-  /** It is undefined if the signal had aborted before the watch was opened. */
+  /** Undefined if the signal was aborted before the watch opened. */
   #member: FeedMember | undefined;
-  /** The parts of an unfinished reset so far, and its revision. */
+  /** The parts of an incomplete reset received so far, and its revision. */
   #resetKvs: KeyValue[] = [];
   #resetRevision = 0;
-  /** The call of next() that waits for a batch. */
+  /** The pending next() call. */
   #waiter: Waiter | undefined;
-  /** Further calls, if next() was called again before it resolved. */
+  /** Additional next() calls made before the first resolved. */
   #laterWaiters: Waiter[] = [];
   #registered: Revision | undefined;
   readonly #readyWaiters: { resolve(value: { readonly revision: Revision }): void; reject(error: EngineError): void }[] = [];
@@ -40,7 +37,7 @@ export class LocalWatch implements Watch, WatchReader {
     else onAbortOf(signal, this.#onAbort);
   }
 
-  /** Must be called once, with the member that has this watch as its reader. */
+  /** Must be called once, with the member whose reader is this watch. */
   open(member: FeedMember): void {
     this.#member = member;
     member.open();
@@ -95,28 +92,28 @@ export class LocalWatch implements Watch, WatchReader {
   }
 
   /**
-   * All promises of this watch share one function. With thousands of watches, the cost of an event
-   * consists mainly of such allocations.
+   * One executor for all of this watch's promises. With thousands of watches, such allocations
+   * dominate the cost of an event.
    */
   readonly #wait = (resolve: Waiter): void => {
     if (this.#waiter === undefined) this.#waiter = resolve;
     else this.#laterWaiters.push(resolve);
   };
 
-  /** Answers the call of next() that has waited longest. */
+  /** Resolves the oldest pending next() call. */
   #answer(result: Parameters<Waiter>[0]): void {
     const waiter = this.#waiter;
     this.#waiter = this.#laterWaiters.length === 0 ? undefined : this.#laterWaiters.shift();
     waiter?.(result);
   }
 
-  /** After the end, each call of next() first gets what has come before it. */
+  /** After the watch ends, next() first drains the entries that have already arrived. */
   #settle(): void {
     while (this.#waiter !== undefined) {
       if (this.#member?.hasMore === true) this.#member.wake();
       else this.#answer(this.#ended === "closed" ? { done: true, value: undefined } : failure(copyOf(this.#endError())));
     }
-    // From now on the watch does not count any more.
+    // The watch no longer counts toward the limit.
     if (this.#member?.hasMore !== true) this.#member?.close();
   }
 
@@ -131,10 +128,10 @@ export class LocalWatch implements Watch, WatchReader {
     return at + 1;
   }
 
-  /** Returns undefined for a part of an unfinished reset. */
+  /** Returns undefined until the reset is complete. */
   #reset(entry: FeedEntry): WatchBatch | undefined {
     const { revision, reason, more } = entry.watched;
-    // The revision is another one, so the reset has begun again. The earlier parts do not count.
+    // A different revision means that the reset restarted, so discard the earlier parts.
     if (this.#resetRevision !== revision) this.#resetKvs = [];
     this.#resetRevision = revision;
     for (const kv of entry.kvs()) this.#resetKvs.push(createKeyValue(kv));
@@ -148,14 +145,14 @@ export class LocalWatch implements Watch, WatchReader {
 
   onRegistered(revision: Revision): void {
     this.#registered = revision;
-    // After a restore the watch is registered again, and the parts of an earlier reset are void.
+    // After a restore the watch is reregistered, which invalidates any partial reset.
     this.#resetRevision = 0;
     for (const { resolve } of this.#readyWaiters.splice(0)) resolve({ revision });
   }
 
   onProgress(revision: Revision): void {
-    // This node may still be behind the revision from which the watch wants events, for example
-    // because the reader has resumed on another node. The reader must be able to resume again.
+    // This node may still be behind the watch's start revision, for example if the reader resumed
+    // from another node. The reported revision must remain safe to resume from.
     this.#answer({ done: false, value: { kind: "progress", revision: Math.max(revision, this.#registered ?? 0) } });
   }
 
@@ -170,9 +167,9 @@ export class LocalWatch implements Watch, WatchReader {
     this.#onEnded();
   }
 
-  /** Ends the watch at once. What has not been taken is dropped. */
+  /** Ends the watch immediately, dropping unconsumed entries. */
   #finish(how: EngineError | "closed"): void {
-    // After its end, a watch may still have something to take.
+    // Even an ended watch may still have unconsumed entries.
     this.#member?.close();
     if (this.#ended !== undefined) return;
     this.#ended = how;

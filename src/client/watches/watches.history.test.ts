@@ -1,4 +1,4 @@
-/** Tests watches of a node that keeps little history. */
+/** Tests watches on a node that retains little history. */
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import { Engine } from "../../index.ts";
@@ -13,8 +13,8 @@ before(async () => {
 after(() => engine.close());
 
 /**
- * Writes much more than the credit of a watch, in more revisions than history keeps. At any
- * moment, a watch that is read has room for it.
+ * Writes far more than a watch's credit, over more revisions than history retains, but paced so
+ * that a watch that is being read always keeps up.
  */
 async function writeMuch(prefix: string): Promise<number> {
   const beside = engine.watch({ prefix });
@@ -31,7 +31,7 @@ async function writeMuch(prefix: string): Promise<number> {
   return revision;
 }
 
-test("a slow reader first gets the events that were already sent, and then COMPACTED if history no longer has the rest", async () => {
+test("a slow reader receives the events already sent, then COMPACTED if history no longer has the rest", async () => {
   const watch = engine.watch({ prefix: "much/" });
   const { revision } = await watch.ready();
   await writeMuch("much/");
@@ -50,8 +50,8 @@ test("a slow reader first gets the events that were already sent, and then COMPA
       return true;
     },
   );
-  // The node had sent all that the slow reader had credit for, although another reader was
-  // quicker.
+  // The node sent everything that the slow reader had credit for, even though another reader was
+  // faster.
   assert.ok(last - revision >= HISTORY, `${last - revision} revisions`);
 });
 
@@ -77,7 +77,7 @@ test('with onGap: "reset", a slow reader gets all present key-values and then go
   assert.deepEqual([...state].sort(), kvs.map(({ key, modRevision }) => [key, modRevision] as const).sort());
 });
 
-test("a watch from a future revision gets no event before it", async () => {
+test("a watch from a future revision receives no earlier event", async () => {
   const { revision } = await engine.put("future", "0");
   const watch = engine.watch("future", { fromRevision: revision + 3, progressMs: 0 });
   assert.deepEqual(await watch.ready(), { revision: revision + 2 });
@@ -90,7 +90,7 @@ test("a watch from a future revision gets no event before it", async () => {
   );
 });
 
-test("a watch with `initial` gets all present key-values and then every later change", async () => {
+test("a watch with `initial` receives all current key-values, then every later change", async () => {
   const roomy = await Engine.open({ dataDir: "memory:", thread: "inline" });
   for (let i = 0; i < 1_000; i++) void roomy.put(`whole/${i}`, "x".repeat(1_000));
   const watch = roomy.watch({ prefix: "whole/" }, { initial: true });

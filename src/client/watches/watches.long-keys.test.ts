@@ -2,11 +2,11 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Engine, EngineError } from "../../index.ts";
 
-test("watches of long keys are refused when their keys need too much memory, and accepted again when others have closed", async () => {
+test("watches on long keys are rejected above the key memory limit, and accepted again once others close", async () => {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline", limits: { watchersMax: 100 } });
   const keyOf = (i: number): string => String(i).padStart(32_000, "k");
   try {
-    // 16 such keys, each with the end of its interval, have almost 1 MiB.
+    // 16 such keys and their range ends take almost 1 MiB.
     const watches = Array.from({ length: 16 }, (_, i) => engine.watch(keyOf(i)));
     await Promise.all(watches.map((watch) => watch.ready()));
     await assert.rejects(

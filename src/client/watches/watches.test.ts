@@ -1,4 +1,4 @@
-/** Tests watches with everything that a node may send, in any order and number. */
+/** Tests watches against every message that a node may send, in any order and quantity. */
 import { WatchHub } from "../../core/kv/watches/hub.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -22,12 +22,12 @@ type Watched = FromNode & { readonly kind: "watched" };
 interface Scene {
   readonly watches: LocalWatches;
   readonly posted: ToNode[];
-  /** Lets the event loop turn once. The other function also runs the timers. */
+  /** Runs one event-loop iteration. `timers` also fires the timers. */
   readonly tick: () => Promise<void>;
   readonly timers: () => Promise<void>;
 }
 
-/** Makes watches whose node is the test. */
+/** Creates watches for which the test acts as the node. */
 function create(watchCreditBytes = 256 << 10): Scene {
   const posted: ToNode[] = [];
   let waiting: (() => void)[] = [];
@@ -59,7 +59,7 @@ function create(watchCreditBytes = 256 << 10): Scene {
   return { watches, posted, tick, timers };
 }
 
-/** Returns what a hub sends to a watch of all keys, for one put after another. */
+/** Returns what a hub sends to an all-keys watch for a sequence of puts. */
 function putsOf(keys: readonly string[]): Watched[] {
   const encoder = new TextEncoder();
   return toldOf((batch) => {
@@ -113,7 +113,7 @@ const progress = (watch: number, revision: number): Watched => ({
 const credits = (posted: readonly ToNode[]): (ToNode & { readonly kind: "watchCredit" })[] =>
   posted.filter((message) => message.kind === "watchCredit");
 
-test("the node sends an event only once for a thousand equal watches, which get it in small groups and in order", async () => {
+test("the node sends an event once for 1,000 identical watches, which receive it in order and in small groups", async () => {
   const { watches, posted, timers } = create();
   const seen = Array.from({ length: 1_000 }, (): number[] => []);
   for (const revisions of seen) {
@@ -133,7 +133,7 @@ test("the node sends an event only once for a thousand equal watches, which get 
   assert.equal(posted.filter(({ kind }) => kind === "watch").length, 1);
 });
 
-test("watches that share an event get objects of their own", async () => {
+test("watches that share an event each get their own objects", async () => {
   const { watches } = create();
   const readers = [watches.watch("a"), watches.watch("a")].map((watch) => watch[Symbol.asyncIterator]());
   const [put] = putsOf(["a"]) as [Watched];
@@ -150,7 +150,7 @@ test("watches that share an event get objects of their own", async () => {
   assert.equal(new TextDecoder().decode(values[1]), "value of a");
 });
 
-test("a deletion has a readable form for JSON and for the console, with its key, cause and previous value", async () => {
+test("a delete event shows its key, cause and previous value as JSON and in the console", async () => {
   const { watches } = create();
   const reader = watches.watch("a")[Symbol.asyncIterator]();
   const [deletion] = toldOf(
@@ -173,7 +173,7 @@ test("a deletion has a readable form for JSON and for the console, with its key,
   assert.match(inspect(batch.events[0]), /key: 'a'.*cause: 'request'/s);
 });
 
-test("credit for events that were read goes back to the node after a short time, or at once when it is half of all credit", async () => {
+test("credit for consumed events is returned after a short delay, or immediately once it reaches half the total", async () => {
   const puts = putsOf(Array.from({ length: 12 }, () => "a"));
   const costBytes = puts[0]!.bytes.length + 64;
   const { watches, posted, tick, timers } = create(1_024);
@@ -196,7 +196,7 @@ test("credit for events that were read goes back to the node after a short time,
   assert.equal(credits(posted).length, 2, "nothing is paid twice");
 });
 
-test("of several progress notices that nobody has read, only the last one is kept", async () => {
+test("only the latest unread progress notification is kept", async () => {
   const { watches, posted, timers } = create();
   const watch = watches.watch("a");
   for (let revision = 5; revision <= 100; revision++) watches.onWatched(progress(1, revision));
@@ -207,7 +207,7 @@ test("of several progress notices that nobody has read, only the last one is kep
   assert.equal(paid, 96 * 64);
 });
 
-test("if a reset begins again before its end, the reader gets only the second one, and gets it complete", async () => {
+test("if a reset restarts before it finishes, the reader receives only the second one, in full", async () => {
   const { watches } = create();
   const reader = watches.watch({ all: true }, { initial: true })[Symbol.asyncIterator]();
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
@@ -240,7 +240,7 @@ test("if a reset begins again before its end, the reader gets only the second on
   );
 });
 
-test("events that arrived before the engine was closed can still be read, and then comes the error CLOSED", async () => {
+test("events that arrived before the engine closed can still be read, followed by CLOSED", async () => {
   const { watches } = create();
   const all = Array.from({ length: 600 }, () => watches.watch("a"));
   const [put] = putsOf(["a"]) as [Watched];
@@ -252,14 +252,14 @@ test("events that arrived before the engine was closed can still be read, and th
   await assert.rejects(last.next(), { code: "CLOSED" });
 });
 
-test("waiting calls of next() are answered in their order, and all of them settle when the watch ends", async () => {
+test("pending next() calls resolve in order, and all of them settle when the watch ends", async () => {
   const { watches, tick } = create();
   const reader = watches.watch("a")[Symbol.asyncIterator]();
   const waiting = [reader.next(), reader.next(), reader.next(), reader.next()];
   for (const put of putsOf(["a", "a"])) watches.onWatched({ ...put, call: 1 });
   watches.onWatched({ ...progress(1, 9), what: "ended", compactRevision: 12 });
   await tick();
-  // The watch has asked the node from its own place.
+  // The watch has re-registered with the node from its own position.
   watches.onWatched({ ...progress(2, 9), what: "ended", compactRevision: 12 });
   const settled = await Promise.allSettled(waiting);
   assert.deepEqual(

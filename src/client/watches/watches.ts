@@ -1,9 +1,10 @@
 /**
- * The watches of one thread. They share watches of the node (feed.ts). This class opens those,
- * passes them the messages of the node, gives credit back to the node, and lets the feeds send in
- * turns. So other calls and the application need not wait for thousands of readers.
+ * Manages one thread's watches, which share watches on the node (feed.ts). It opens those feeds,
+ * routes the node's messages to them, returns flow control credit to the node, and serves the feeds
+ * round-robin, so that thousands of readers do not starve other calls or the application.
  *
- * The front ends of this package have their own readers, which make responses of the packed events.
+ * This package's server threads supply their own readers, which build responses directly from the
+ * packed events.
  */
 import { mapKey } from "../../core/bytes.ts";
 import { EngineError, fromWire, invalidArgument, type WireError } from "../../errors.ts";
@@ -23,38 +24,34 @@ import type { WatchRights } from "./judged-watch.ts";
 
 const KNOWN_WATCH: ReadonlySet<string> = new Set(["fromRevision", "initial", "prevKv", "only", "onGap", "progressMs", "signal"]);
 /**
- * The bound on the credit of all feeds together, and on what their logs hold besides. Each feed has
- * at least the minimum below, even if the sum is then larger.
+ * Limit on the total credit of all feeds, and on what their logs buffer beyond it. Each feed gets
+ * at least the minimum below, even if that exceeds the total.
  */
 const WATCHES_BYTES_MAX: number = 8 << 20;
 const FEED_CREDIT_BYTES_MIN = 1_024;
-/**
- * How many bytes are sent before other calls have their turn. That takes some hundred microseconds.
- */
+/** Bytes delivered before yielding to other calls, which takes a few hundred microseconds. */
 const SLICE_BYTES: number = 256 << 10;
 /**
- * So much is sent at once. The rest waits until the application has handled the answers that
- * arrived with it.
+ * Bytes delivered immediately. The rest waits until the application has handled the responses that
+ * arrived along with them.
  */
 const FIRST_BYTES: number = 32 << 10;
-/** The cost of sending to one watch, besides the bytes of the events. It is given in bytes. */
+/** Fixed cost of a delivery to one watch, expressed in bytes. */
 const MESSAGE_BYTES = 1_024;
-/** How many watches of one feed are served before the next feed has its turn. */
+/** Watches served per feed before moving on to the next feed. */
 const TURN_WATCHES = 64;
 
 const PLAIN_LIST_MAX = 16;
-/** Credit is given back after this time at the latest. */
+/** Maximum delay before credit is returned. */
 const PAY_MS = 20;
 const RETRY_MS = 1_000;
 
-/** The events that a watch wants, and where they begin. */
+/** Which events a watch wants, and where it starts. */
 export type WatchOrder = Omit<ToNode & { readonly kind: "watch" }, "kind" | "call" | "creditBytes">;
 
-/** Each engine has one. */
+/** One per engine. */
 export class LocalWatches {
-  /**
-   * The bytes that all feeds hold in their logs besides the credit of the node, and their bound.
-   */
+  /** Bytes buffered in all feeds' logs beyond the node's credit, and the limit on them. */
   bytes = 0;
   bytesMax: number = WATCHES_BYTES_MAX;
   readonly clock: Clock;
@@ -62,28 +59,28 @@ export class LocalWatches {
   readonly #revision: () => number;
   readonly #warn: (message: string, fields: Readonly<Record<string, number>>) => void;
   readonly #feeds = new Map<number, WatchFeed>();
-  /** The ids of the feeds that the node has not registered yet. */
+  /** IDs of feeds that the node has not registered yet. */
   readonly #unregistered = new Set<number>();
-  /** The feeds that further watches can join, by what they want. */
+  /** Feeds that other watches can join, by key. */
   readonly #shared = new Map<string, WatchFeed>();
   readonly #bound: BoundWarning;
   /** The number of open watches. */
   count = 0;
-  /** How many restores a remote client has noticed. */
+  /** Number of restores that a remote client has detected. */
   restores = 0;
-  /** Says why watches cannot ask for progress. Only an old etcd has a reason. */
+  /** Why progress cannot be requested. Set only for older etcd versions. */
   progressRefusal: EngineError | undefined;
-  /** The feeds that have something to send, in turns. */
+  /** Round-robin queue of feeds with something to deliver. */
   #busy: WatchFeed[] = [];
   #isRunning = false;
   /**
-   * The first list has the feeds that have credit to give back since the timer ran. The second one
-   * has those of which the node waits for half of the credit.
+   * Feeds that have accumulated credit to return since the timer last fired, and feeds that owe the
+   * node half their credit.
    */
   #reading: WatchFeed[] = [];
   #paying: WatchFeed[] = [];
 
-  /** `revision` returns the newest revision that the node has applied. */
+  /** `revision` returns the node's latest applied revision. */
   constructor(
     context: EngineContext,
     options: {
@@ -99,7 +96,7 @@ export class LocalWatches {
     context.calls.onFlush = () => this.#payment();
   }
 
-  /** Without `rights`, the watch is the application's. */
+  /** Without `rights`, the watch runs as the application. */
   watch(target: Target, options: WatchOptions = {}, rights?: WatchRights): Watch {
     checkOptions(options, KNOWN_WATCH, "options");
     const { fromRevision, initial = false, prevKv = false, only, onGap = "throw", progressMs = 10_000, signal } = options;
@@ -119,24 +116,22 @@ export class LocalWatches {
     return watch;
   }
 
-  /** The newest revision that the node has applied. */
+  /** The node's latest applied revision. */
   revision(): number {
     return this.#revision();
   }
 
-  /**
-   * The error of a new watch once the engine is closed. A node that has failed refuses it itself.
-   */
+  /** The error for new watches once the engine is closed. A failed node rejects them itself. */
   get ended(): EngineError | undefined {
     return this.#context.ended ? new EngineError("CLOSED", "the engine is closed", {}) : undefined;
   }
 
-  /** Tells whether the logs have no room for more. */
+  /** Whether the logs have exceeded their budget. */
   get isFull(): boolean {
     return this.bytes > this.bytesMax;
   }
 
-  /** Counts a new watch. Returns an error if there can be none. */
+  /** Counts a new watch, or returns an error if it cannot be admitted. */
   admit(): EngineError | undefined {
     const { ended } = this;
     if (ended !== undefined) return ended;
@@ -150,20 +145,17 @@ export class LocalWatches {
     return undefined;
   }
 
-  /** Must be called when an admitted watch has ended. */
+  /** Must be called when an admitted watch ends. */
   release(): void {
     this.#bound.isDue(--this.count);
   }
 
-  /**
-   * Returns the feed that a watch can join at the present, or at its first revision if it begins in
-   * the past.
-   */
+  /** Returns the feed that a watch can join: the live one, or one at the same past start revision. */
   findFeed(order: WatchOrder): WatchFeed | undefined {
     return this.#shared.get(keyOf(order));
   }
 
-  /** Lets further watches join this feed. */
+  /** Allows other watches to join this feed. */
   share(feed: WatchFeed, isLive: boolean): void {
     if (feed.key !== undefined) this.#shared.delete(feed.key);
     feed.isLive = isLive;
@@ -171,7 +163,7 @@ export class LocalWatches {
     this.#shared.set(feed.key, feed);
   }
 
-  /** Opens a watch of the node. `entries` come before what the node will send. */
+  /** Opens a watch on the node. `entries` are delivered before anything that the node sends. */
   openFeed(order: WatchOrder, entries: readonly FeedEntry[] = []): WatchFeed {
     const { calls, settings } = this.#context;
     const id = calls.newId();
@@ -185,7 +177,7 @@ export class LocalWatches {
     return feed;
   }
 
-  /** The feed gets nothing more from the node, and nobody joins it. */
+  /** Cancels the feed on the node and stops other watches from joining it. */
   forget(feed: WatchFeed): void {
     this.#unregistered.delete(feed.id);
     if (this.#feeds.delete(feed.id)) this.#context.calls.tell({ kind: "cancel", call: feed.id });
@@ -197,7 +189,7 @@ export class LocalWatches {
     this.#context.calls.tell({ kind: "watchProgress", watch: feed.id });
   }
 
-  /** Tells whether the node may not know all watches of this thread yet. */
+  /** Whether the node may not yet have registered all of this thread's watches. */
   get isRegistering(): boolean {
     return this.#unregistered.size > 0;
   }
@@ -215,7 +207,10 @@ export class LocalWatches {
     this.#feeds.get(watched.call)?.onWatched(watched);
   }
 
-  /** The data do not continue what the watches have seen. Each goes on as its `onGap` says. */
+  /**
+   * After a restore, history no longer continues from what the watches have seen. Each proceeds
+   * according to its `onGap`.
+   */
   onRestored(): void {
     this.restores++;
     const members = [...this.#feeds.values()].flatMap((feed) => feed.members);
@@ -223,23 +218,23 @@ export class LocalWatches {
     for (const member of members) member.readAlone();
   }
 
-  /** The node will not send anything more to the watches. */
+  /** Called when the node will send nothing more to the watches. */
   end(error: EngineError): void {
     for (const feed of [...this.#feeds.values()]) feed.onEnd(error);
   }
 
-  /** Must be called when a feed has something to send. */
+  /** Must be called when a feed has something to deliver. */
   onWork(feed: WatchFeed): void {
     if (feed.isBusy) return;
     feed.isBusy = true;
     this.#busy.push(feed);
     if (this.#isRunning) return;
     this.#isRunning = true;
-    // Messages that have arrived together are sent together.
+    // Messages that arrived together are delivered together.
     void Promise.resolve().then(() => {
       this.#serve(FIRST_BYTES);
-      // Two ticks must pass. The calls that the application makes now leave with the next one, and
-      // must not wait for thousands of readers.
+      // Wait two event-loop ticks: calls that the application makes now are sent on the next one
+      // and must not wait behind thousands of readers.
       if (this.#isRunning) this.clock.defer(() => this.clock.defer(this.#serveOn));
     });
   }
@@ -270,8 +265,8 @@ export class LocalWatches {
   }
 
   /**
-   * Gives credit back to the node. It is not known whether more will be read soon. So that happens
-   * a little later, unless the node may wait for it.
+   * Returns credit to the node. More may be consumed soon, so this is batched unless the node may
+   * be waiting for it.
    */
   pay(feed: WatchFeed, bytes: number): void {
     const before = feed.paidBytes;
@@ -300,13 +295,13 @@ export class LocalWatches {
     }
     this.#paying = [];
     if (watches.length === 0) return undefined;
-    // Long lists are sent as bytes, which costs almost nothing.
+    // Send long lists as typed arrays, which is nearly free.
     if (watches.length <= PLAIN_LIST_MAX) return { kind: "watchCredit", watches, bytes };
     return { kind: "watchCredit", watches: Float64Array.from(watches), bytes: Float64Array.from(bytes) };
   }
 }
 
-/** Returns the same text for all orders that one feed can serve. */
+/** Returns the same key for all watch requests that one feed can serve. */
 function keyOf({ interval, fromRevision, prevKv, only, onGap, progressMs }: WatchOrder): string {
   const { start, end } = interval;
   const rest = `${fromRevision ?? ""} ${prevKv ? "p" : ""}${only ?? ""} ${onGap} ${progressMs}`;

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { contains, intervalOf } from "../bytes.ts";
 import { KEY_BYTES_MAX, withShortBounds } from "./limits.ts";
 
-test("an interval with short bounds holds the same keys", () => {
+test("an interval with shortened bounds contains the same keys", () => {
   const bytes = (length: number, last: number): Uint8Array => new Uint8Array(length).fill(5).fill(last, length - 1);
   const lengths = [1, KEY_BYTES_MAX - 1, KEY_BYTES_MAX];
   const keys = lengths.flatMap((length) => [4, 5, 6].map((last) => bytes(length, last)));

@@ -1,7 +1,4 @@
-/**
- * The reasons why a command is refused. The results in the log and the errors of callers are made
- * from them.
- */
+/** The reasons for rejecting a command, from which both logged results and callers' errors are derived. */
 import {
   KEY_BYTES_MAX,
   COMMAND_BYTES_MAX,
@@ -17,10 +14,7 @@ import {
   SESSION_SLOTS_MAX,
 } from "./limits.ts";
 
-/**
- * The codes of refusals. The number in the encoding is the position in this list, counted from 1.
- * New codes may only be added at the end.
- */
+/** Rejection codes. Each is encoded as its 1-based position, so the list is append-only. */
 export const REFUSALS = [
   "malformed",
   "unsupported",
@@ -78,30 +72,27 @@ export const REFUSALS = [
 
 export type RefusalCode = (typeof REFUSALS)[number];
 /**
- * Why a command was refused.
+ * Why a command was rejected.
  *
- * `max` is the limit that was exceeded, or 0 if the code has none. For "compacted" it is the first
- * readable revision, and for "future" the present one. For "answerNotKept" it is the revision at
- * which the command was first applied. `lease` is the lease that was not found, or the one that
- * exists already.
+ * `max` is the limit that was exceeded, or 0 if the code has none. It is the oldest readable
+ * revision for "compacted", the current revision for "future", and the revision at which the
+ * command was first applied for "answerNotKept". `lease` is the lease that was not found or already
+ * exists.
  */
 export interface Refusal {
   readonly code: RefusalCode;
   readonly max: number;
   readonly lease: string | undefined;
-  /** For a refusal because of missing space: how much of `max` is in use. */
+  /** For an out-of-space rejection, how much of `max` is in use. */
   readonly used?: number;
-  /** For a refusal because of a limit: whose limit it is. */
+  /** For a rejection by a user or prefix limit, whose limit it is. */
   readonly of?: LimitSubject | undefined;
 }
 
-/**
- * Names the user or the prefix that has a limit. A prefix has one character for each byte
- * (mapKey).
- */
+/** The user or prefix that a limit applies to. A prefix has one character per byte (mapKey). */
 export type LimitSubject = { readonly user: string } | { readonly prefix: string };
 
-/** Why a limit refuses a call. For "operationsLimit", `used` is the time to wait in milliseconds. */
+/** The limit that a call would exceed. For "operationsLimit", `used` is the retry delay in milliseconds. */
 export interface LimitExcess {
   readonly code: "keysLimit" | "bytesLimit" | "operationsLimit";
   readonly used: number;
@@ -113,9 +104,7 @@ export function isLimitRefusal(code: RefusalCode): code is LimitExcess["code"] {
   return code === "keysLimit" || code === "bytesLimit" || code === "operationsLimit";
 }
 
-/**
- * Thrown by a builder for a command that no member would apply. Nothing was added to the batch.
- */
+/** Thrown by a builder for a command that no member would apply. The batch is left unchanged. */
 export class CommandError extends Error {
   readonly refusal: Refusal;
 
@@ -126,7 +115,7 @@ export class CommandError extends Error {
   }
 }
 
-/** Returns the constant that a refusal with this code is about, or 0 if there is none. */
+/** Returns the fixed limit that this rejection code refers to, or 0 if there is none. */
 export function limitOf(code: RefusalCode): number {
   switch (code) {
     case "keyBytes":

@@ -3,8 +3,8 @@ import { quorumHeardAt } from "./leader-lease.ts";
 import type { RaftState } from "./state.ts";
 
 /**
- * Makes a leader step down if no quorum has answered it for one election timeout (thesis 6.2). Its
- * clients can then look for another leader.
+ * CheckQuorum: a leader steps down if it has not heard from a quorum for an election timeout
+ * (thesis 6.2), so that its clients can look for another leader.
  */
 export function checkQuorum(state: RaftState): void {
   if (state.now >= checkQuorumAt(state)) becomeFollower(state, state.term, undefined);

@@ -1,8 +1,8 @@
 /**
  * Commitment (Raft 5.3, 5.4.2) and its effects on membership (Raft 6).
  *
- * A leader that finds a joint configuration committed appends C_new. A leader steps down once a
- * committed configuration does not name it.
+ * Once a joint configuration is committed, the leader appends C_new. Once a configuration that
+ * excludes the leader is committed, the leader steps down.
  */
 import { ENTRY_HEADER_BYTES } from "./entry.ts";
 import type { Configuration } from "./configuration.ts";
@@ -13,20 +13,19 @@ import type { RaftState } from "./state.ts";
 import { handOver } from "./transfer.ts";
 
 /**
- * Commits the entries that a quorum has on disk. The leader's own disk counts as one of them. A
- * quorum of the others is enough without it.
+ * Commits the entries that a quorum has persisted. The leader's own disk counts toward the quorum
+ * but does not have to be part of it.
  */
 export function advanceCommit(state: RaftState): void {
   if (state.role !== "leader") return;
-  // This loop runs at most twice: leaving a joint configuration changes the quorum, so the entries
-  // are counted once more.
+  // Runs at most twice: leaving a joint configuration changes the quorum, which requires a recount.
   for (let changed = true; changed;) {
     changed = false;
     const agreed = agreedValue(state.configuration, (id) =>
       id === state.id ? state.log.persistedIndex : (state.progress.get(id)?.matchIndex ?? 0),
     );
-    // Counting commits only an entry of the leader's own term. The entries before it are committed
-    // with it (Raft 5.4.2, figure 8).
+    // Only entries from the leader's current term are committed by counting replicas. Earlier
+    // entries are committed indirectly (Raft 5.4.2, figure 8).
     if (agreed > state.commitIndex && state.log.termAt(agreed) === state.term) state.commitTo(agreed);
     if (state.ready && isJoint(state.configuration) && state.commitIndex >= state.configurations.latestIndex) {
       appendConfiguration(state, leaveJoint(state.configuration));
@@ -36,7 +35,7 @@ export function advanceCommit(state: RaftState): void {
   stepDownIfRemoved(state);
 }
 
-/** Appends a configuration. It is in force from this moment, before it is committed (Raft 6). */
+/** Appends a configuration, which takes effect immediately, before it is committed (Raft 6). */
 export function appendConfiguration(state: RaftState, configuration: Configuration): void {
   const payload = encodeConfiguration(configuration);
   const record = new Uint8Array(ENTRY_HEADER_BYTES + payload.byteLength);
@@ -45,9 +44,9 @@ export function appendConfiguration(state: RaftState, configuration: Configurati
 }
 
 /**
- * Makes a leader that is not in C_new step down once C_new is committed (Raft 6). Until then it
- * replicates C_new without counting itself. It hands over to another member first, if one is
- * ready.
+ * A leader that is not in C_new steps down once C_new is committed (Raft 6). Until then it
+ * replicates C_new without counting itself. It first transfers leadership to another member, if one
+ * is ready.
  */
 function stepDownIfRemoved(state: RaftState): void {
   const { configuration, configurations } = state;

@@ -1,48 +1,44 @@
 /**
- * The encoding of a configuration. It is the payload of a "configuration" entry, and a part of
- * snapshots and of the offers of snapshots. This file also says which names and ids a member may
- * have. Numbers are little-endian.
+ * The encoding of a configuration, used as the payload of a "configuration" entry and in snapshots
+ * and snapshot offers. This file also defines the valid member names and IDs. Numbers are
+ * little-endian.
  *
- *   u8 version, u8 feature level less one, then five lists (incoming, outgoing, learners,
- *   learnersNext, members), each a u16 count and its items.
- *   An id is its 8 bytes. A member is id, u8 flags (1: promotable, 2: isAdded), name, peer address,
- *   incarnation, u16 count and client addresses.
- *   A text is a u16 count of UTF-16 code units, then the units.
+ *   configuration  u8 version | u8 feature level - 1 | five lists: incoming, outgoing,
+ *                  learners, learnersNext, members
+ *   list           u16 count | items
+ *   id             8 bytes
+ *   member         id | u8 flags (1: promotable, 2: isAdded) | name | peer address
+ *                  | incarnation | u16 count | client addresses
+ *   string         u16 count of UTF-16 code units | the units
  *
- * Texts are kept as UTF-16, so that any JavaScript string comes back unchanged. Decoding never
- * throws. It returns undefined unless the bytes are exactly one well-formed configuration.
+ * Strings are stored as UTF-16 so that any JavaScript string round-trips. Decoding never throws: it
+ * returns undefined unless the input is exactly one well-formed configuration.
  */
 import { hexOfWords } from "../bytes.ts";
 import { assert } from "../assert.ts";
 import type { Configuration, MemberId, MemberRecord } from "./configuration.ts";
 
 const CONFIGURATION_VERSION = 1;
-/**
- * The bound on members, and so on every loop over them. It is higher than any useful number of
- * voters.
- */
+/** Maximum number of members, which bounds every loop over them. It exceeds any useful number of voters. */
 export const MEMBERS_MAX = 64;
 export const CLIENT_ADDRESSES_MAX = 16;
 const TEXT_UNITS_MAX = 1_024;
 const FEATURE_LEVEL_MAX = 256;
 
-/** Tells whether the value is the id of a member: a text of 16 lower-case hex digits. */
+/** Returns whether the value is a member ID: a string of 16 lowercase hex digits. */
 export function isMemberId(id: unknown): id is MemberId {
   return typeof id === "string" && /^[0-9a-f]{16}$/.test(id);
 }
 
 /**
- * Tells whether the value can be the name of a member: a text of 1 to 255 characters without
- * control characters, "=" and ",".
+ * Returns whether the value is a valid member name: 1 to 255 characters, with no control
+ * characters, "=" or ",".
  */
 export function isMemberName(name: unknown): name is string {
   return typeof name === "string" && name !== "" && name.length <= 255 && !/[\p{Cc}=,]/u.test(name);
 }
 
-/**
- * Encodes the payload only. The caller puts the header of the log entry in front. The
- * configuration must be well-formed.
- */
+/** Encodes a configuration, which must be well-formed. The caller prepends the log entry header. */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
   assert(isWellFormed(configuration), "only a well-formed configuration is encoded");
   const writer = new Writer(new Uint8Array(encodedBytes(configuration)));
@@ -66,8 +62,8 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
 }
 
 /**
- * Decodes a payload. Returns undefined if the bytes are not one whole, well-formed configuration
- * of a known version.
+ * Decodes a payload. Returns undefined unless it is exactly one well-formed configuration of a
+ * known version.
  */
 export function decodeConfiguration(bytes: Uint8Array): Configuration | undefined {
   const reader = new Reader(bytes);
@@ -98,8 +94,8 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration | undefine
 }
 
 /**
- * Tells whether a configuration keeps its rules: the lists are sorted, no id is in two lists that
- * exclude each other, and every id has exactly one record in `members`.
+ * Returns whether a configuration satisfies its invariants: the lists are sorted, no ID is in two
+ * mutually exclusive lists, and every ID has exactly one record in `members`.
  */
 export function isWellFormed(configuration: Configuration): boolean {
   const { incoming, outgoing, learners, learnersNext, members } = configuration;
@@ -107,8 +103,8 @@ export function isWellFormed(configuration: Configuration): boolean {
   for (const ids of [incoming, outgoing, learners, learnersNext]) {
     if (!ids.every(isMemberId) || !isAscending(ids)) return false;
   }
-  // A configuration with members but no voters is allowed: a node that waits to be told its
-  // cluster has one. A joint configuration always has voters in both halves.
+  // A configuration may have members but no voters, as on a node that is waiting to learn its
+  // cluster. A joint configuration always has voters in both halves.
   if (incoming.length === 0 && outgoing.length > 0) return false;
   if (learners.some((id) => incoming.includes(id) || outgoing.includes(id))) return false;
   if (learnersNext.some((id) => incoming.includes(id) || !outgoing.includes(id))) return false;
@@ -117,12 +113,12 @@ export function isWellFormed(configuration: Configuration): boolean {
   return named.size === members.length && members.every((member) => named.has(member.id));
 }
 
-/** Tells whether the value can be a feature level: a whole number from 1 to 256. */
+/** Returns whether the value is a valid feature level: an integer from 1 to 256. */
 export function isFeatureLevel(value: unknown): value is number {
   return Number.isSafeInteger(value) && (value as number) >= 1 && (value as number) <= FEATURE_LEVEL_MAX;
 }
 
-/** Tells whether the record can be encoded. */
+/** Returns whether the record can be encoded. */
 export function isMemberRecord(member: MemberRecord): boolean {
   const texts = [member.name, member.peerAddress, member.incarnation, ...member.clientAddresses];
   return (
@@ -179,10 +175,7 @@ class Writer {
   }
 }
 
-/**
- * Reads the encoding. A read past the end returns zeros and sets `failed`, so that the caller has
- * to check only once.
- */
+/** Reading past the end returns zeros and sets `failed`, so the caller has to check only once. */
 class Reader {
   readonly #view: DataView;
   #at = 0;

@@ -1,65 +1,56 @@
 /**
- * A configuration says who takes part in the cluster (Raft 6, thesis 4).
+ * Cluster membership configurations (Raft 6, thesis 4).
  *
- * A configuration takes effect when its entry is appended to the log. It is taken back if that
- * entry is truncated. `outgoing` is empty except in a joint configuration. While it is not empty,
- * every quorum needs a majority of `incoming` and a majority of `outgoing`.
+ * A configuration takes effect as soon as its entry is appended to the log, and is rolled back if
+ * that entry is truncated. `outgoing` is non-empty only in a joint configuration, where every
+ * quorum needs a majority of both `incoming` and `outgoing`.
  */
 
-/** The id of a member: 16 lower-case hex digits. */
+/** A member ID: 16 lowercase hex digits. */
 export type MemberId = string;
 
-/** Describes one member, as the cluster knows it. */
+/** The cluster's record of one member. */
 export interface MemberRecord {
   readonly id: MemberId;
   readonly name: string;
-  /**
-   * The address that other members connect to, as "host:port". It is empty in a cluster of one
-   * that has no listener.
-   */
+  /** The "host:port" address that peers connect to. Empty in a single-member cluster with no listener. */
   readonly peerAddress: string;
   readonly clientAddresses: readonly string[];
   /**
-   * A random text that is made together with the data directory. A member whose disk was wiped has
-   * a new one. Only votes and acknowledgements of the incarnation recorded here count.
+   * A random string generated with the data directory, so a member whose disk was wiped has a new
+   * one. Only votes and acknowledgments from the recorded incarnation count.
    *
-   * It is empty for a learner that an operator has added and that no process has been yet. The first
-   * process that joins from its address becomes this member.
+   * Empty for a learner that an operator has added but that has never started. The first process
+   * that joins from its address becomes this member.
    */
   readonly incarnation: string;
-  /** It is true for a learner that is to become a voter. */
+  /** Whether this is a learner that should be promoted to voter. */
   readonly promotable: boolean;
   /**
-   * An operator has added the member. If it is promotable, it becomes a voter even if the number of
-   * voters is even then.
+   * Set if an operator added the member. If promotable, it becomes a voter even if that makes the
+   * number of voters even.
    */
   readonly isAdded?: true;
 }
 
-/** A configuration of the cluster. It is joint while `outgoing` is not empty. */
+/** A cluster configuration. It is joint if `outgoing` is non-empty. */
 export interface Configuration {
-  /**
-   * The voters. In a joint configuration these are the voters of C_new. The list is sorted and has
-   * no duplicates.
-   */
+  /** The voters (those of C_new in a joint configuration). Sorted, without duplicates. */
   readonly incoming: readonly MemberId[];
-  /** The voters of C_old while the configuration is joint, else empty. */
+  /** The voters of C_old in a joint configuration, otherwise empty. */
   readonly outgoing: readonly MemberId[];
-  /**
-   * The members that receive the log and do not vote. No id of this list is also in `incoming` or
-   * `outgoing`.
-   */
+  /** The members that receive the log but do not vote. Disjoint from `incoming` and `outgoing`. */
   readonly learners: readonly MemberId[];
   /**
    * The voters of C_old that become learners when the joint configuration ends. Each is in
    * `outgoing` and not in `incoming`.
    */
   readonly learnersNext: readonly MemberId[];
-  /** One record for each id above, sorted by id. */
+  /** One record for each ID above, sorted by ID. */
   readonly members: readonly MemberRecord[];
   /**
-   * All members know this feature level, so its features may be written to the log and sent. It
-   * never goes down. The levels themselves are the affair of the state machine (levels.ts).
+   * The feature level that all members support, whose features may therefore be logged and sent. It
+   * never decreases. The state machine defines what each level means (levels.ts).
    */
   readonly featureLevel: number;
 }

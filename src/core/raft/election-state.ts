@@ -1,26 +1,25 @@
 /**
- * Holds what a member remembers between messages for its elections (Raft 5.2): its deadlines, the
- * time for which it refuses votes, and the votes of its present campaign.
+ * A member's election state (Raft 5.2): its deadlines, the period during which it rejects vote
+ * requests, and the votes in its current campaign.
  */
 import type { MemberId } from "./configuration.ts";
 
-/** The part of a member's state that belongs to elections. */
 export class ElectionState {
   /** The time at which a follower or candidate starts a campaign. */
   deadline = 0;
-  /** The present election timeout. It is drawn between T and 2T for each role and each leader. */
+  /** The current election timeout, randomized between T and 2T on each change of role or leader. */
   timeoutMs = 0;
   /**
-   * The time before which this member grants no vote and no pre-vote (Raft 6, thesis 4.2.3).
+   * The time before which this member grants no vote or pre-vote (Raft 6, thesis 4.2.3).
    *
-   * It is set when this member hears from a leader. It is also set at the start, because the
-   * member may have heard from a leader just before it stopped. Leader leases rest on this
-   * promise, so the time is never made earlier.
+   * It is set whenever the member hears from a leader, and also at startup, because the member may
+   * have heard from a leader just before it stopped. Leader leases depend on this promise, so the
+   * time never moves backward.
    */
   stickyUntil: number;
-  /** The answers to the present campaign. Only answers of voters are kept. */
+  /** The responses to the current campaign, from voters only. */
   readonly votes: Map<MemberId, boolean> = new Map();
-  /** It is true if the leader asked this member for the present campaign. */
+  /** Whether the leader requested the current campaign as a leadership transfer. */
   transfer = false;
 
   constructor(stickyUntil: number) {

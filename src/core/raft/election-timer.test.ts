@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { idOf, TestCluster } from "./test/cluster.ts";
 
-test("followers whose links to the leader have broken campaign in turns, once the election timeout has passed", () => {
+test("followers that lose their connection to the leader stagger their campaigns after the election timeout", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   cluster.elect("A");
   const [b, c] = [cluster.member("B"), cluster.member("C")];
@@ -16,7 +16,7 @@ test("followers whose links to the leader have broken campaign in turns, once th
   assert.equal(b.raft.role, "leader");
 });
 
-test("a broken link costs no election while the leader is still heard", () => {
+test("a broken connection causes no election while the leader's messages still arrive", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const {
     id,

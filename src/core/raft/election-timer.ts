@@ -2,8 +2,8 @@ import type { MemberId } from "./configuration.ts";
 import type { RaftState } from "./state.ts";
 
 /**
- * Draws a new election timeout between T and 2T (Raft 5.2). Each campaign and each leader gets a
- * new one. This makes split votes rare, and a split vote seldom repeats.
+ * Picks a new random election timeout between T and 2T (Raft 5.2). Doing so for every campaign and
+ * every leader makes split votes rare and unlikely to repeat.
  */
 export function resetElectionTimer(state: RaftState): void {
   const { electionTimeoutMs } = state.timing;
@@ -12,12 +12,13 @@ export function resetElectionTimer(state: RaftState): void {
 }
 
 /**
- * Shortens the timeout of a follower whose link to the leader has broken, because the leader has
- * probably died. Nobody votes before T has passed, so the timeout stays between T and 2T.
+ * Shortens the timeout of a follower that lost its connection to the leader, since the leader has
+ * probably died. No member votes before T has elapsed, so the timeout stays between T and 2T.
  *
- * All followers notice the same at the same time. They avoid a split vote by taking turns in the
- * order of their ids, one heartbeat apart: by default after 1,025 ms, 1,125 ms, and so on. The
- * first waits a quarter of a heartbeat, since others may have heard the leader a moment later.
+ * All followers notice the failure at the same time. To avoid a split vote, they campaign in ID
+ * order, one heartbeat interval apart: by default after 1,025 ms, 1,125 ms, and so on. The first
+ * waits an extra quarter of an interval, because others may have heard from the leader slightly
+ * later.
  */
 export function hastenElectionTimer(state: RaftState, lost: MemberId): void {
   const { election, timing } = state;

@@ -1,19 +1,19 @@
 /**
- * Leader election (Raft 5.2, 5.4.1), pre-vote (thesis 9.6), and why followers keep to their leader
- * (Raft 6, thesis 4.2.3, 6.2).
+ * Leader election (Raft 5.2, 5.4.1), pre-vote (thesis 9.6) and leader stickiness (Raft 6, thesis
+ * 4.2.3, 6.2).
  *
- * A follower that hears from a leader refuses to vote for anyone else for one election timeout T.
- * The leader lease depends on this refusal. Without a further rule, a restart would break it:
+ * A follower that hears from a leader rejects all other vote requests for one election timeout T.
+ * The leader lease depends on this, and without another rule a restart would break it:
  *
- * 1. A leads. B confirms A's heartbeat at time t, so A may serve reads until t + T, less the drift
- *    of clocks.
- * 2. B restarts and has forgotten that it heard from a leader.
- * 3. C asks B for its vote, B grants it, and C leads while A still serves reads.
+ * 1. A is the leader. B acknowledges A's heartbeat at time t, so A may serve reads until t + T,
+ *    minus clock drift.
+ * 2. B restarts and forgets that it heard from a leader.
+ * 3. C requests B's vote, B grants it, and C becomes leader while A is still serving reads.
  *
- * So a member that has just started refuses votes for T, as if it had heard from a leader at that
- * moment. Only an election that the leader itself asked for with TimeoutNow is exempt, and a
- * leader gives up its lease for the rest of its term before it sends TimeoutNow. A member that is
- * a quorum alone may campaign at once, because it has promised nothing to anyone else.
+ * A member therefore rejects vote requests for T after it starts, as if it had just heard from a
+ * leader. The only exception is an election that the leader itself requested with TimeoutNow, and
+ * before sending that, a leader gives up its lease for the rest of its term. A member that forms a
+ * quorum on its own may campaign immediately, because it has made no promise to any other member.
  */
 import type { MemberId } from "./configuration.ts";
 import type { RequestVote, RequestVoteReply } from "./message.ts";
@@ -24,12 +24,12 @@ import { resetElectionTimer } from "./election-timer.ts";
 import type { RaftState } from "./state.ts";
 
 /**
- * Reacts to the election timer. The member first asks whether it could win (pre-vote, thesis 9.6),
- * so that a campaign without a chance disturbs nobody.
+ * Handles an election timeout. The member starts with a pre-vote (thesis 9.6), so that a campaign
+ * that cannot win does not disrupt the cluster.
  */
 export function onElectionTimeout(state: RaftState): void {
-  // If the vote of the last campaign is not on this member's disk yet, a new term would have to
-  // wait for the same slow disk. So the member stays in its term.
+  // If the last campaign's vote has not been persisted yet, a new term would only wait for the same
+  // slow disk, so stay in the current term.
   if (!mayCampaign(state) || (state.role === "candidate" && !state.votePersisted)) {
     resetElectionTimer(state);
     return;
@@ -40,9 +40,7 @@ export function onElectionTimeout(state: RaftState): void {
   countVotes(state);
 }
 
-/**
- * Starts a real campaign: after a won pre-vote, or because the leader asked for one (thesis 3.10).
- */
+/** Starts a real campaign, after winning a pre-vote or at the leader's request (thesis 3.10). */
 export function campaign(state: RaftState, transfer: boolean): void {
   if (!mayCampaign(state)) return;
   becomeCandidate(state, transfer);
@@ -50,16 +48,16 @@ export function campaign(state: RaftState, transfer: boolean): void {
 }
 
 /**
- * Starts a campaign at once, without a pre-vote, because the leader hands over to this member
- * (thesis 3.10).
+ * Campaigns immediately, without a pre-vote, because the leader is transferring leadership to this
+ * member (thesis 3.10).
  */
 export function onTimeoutNow(state: RaftState): void {
   campaign(state, true);
 }
 
 /**
- * Counts the candidate's vote for itself once it is on disk. The votes of others were on disk
- * before they were sent, too.
+ * Counts the candidate's own vote once it is persisted, just as other members persist their votes
+ * before sending them.
  */
 export function onOwnVotePersisted(state: RaftState): void {
   if (state.role !== "candidate" || !state.votePersisted) return;
@@ -67,14 +65,12 @@ export function onOwnVotePersisted(state: RaftState): void {
   countVotes(state);
 }
 
-/**
- * Tells whether this member refuses every vote, except in an election that the leader asked for.
- */
+/** Returns whether this member rejects all vote requests, except those for a leadership transfer. */
 export function isSticky(state: RaftState): boolean {
   return state.role === "leader" || state.now < state.election.stickyUntil;
 }
 
-/** Notes that this member has heard from the leader of the current term. */
+/** Records that this member has heard from the current term's leader. */
 export function onLeaderHeard(state: RaftState, leader: MemberId): void {
   if (state.role !== "follower" || state.leader !== leader) becomeFollower(state, state.term, leader);
   else state.election.deadline = state.now + state.election.timeoutMs;
@@ -82,8 +78,8 @@ export function onLeaderHeard(state: RaftState, leader: MemberId): void {
 }
 
 /**
- * Answers a request for a vote. A real request is of the current term or an earlier one, because
- * step() has already adopted a later term. A pre-vote names a term that nobody is in yet.
+ * Handles a vote request. A real request is for the current term or an earlier one, because step()
+ * has already adopted any later term. A pre-vote is for a term that has not started yet.
  */
 export function onRequestVote(state: RaftState, message: RequestVote): void {
   const { preVote, from, term } = message;
@@ -91,8 +87,8 @@ export function onRequestVote(state: RaftState, message: RequestVote): void {
   const upToDate =
     message.lastLogTerm > log.lastTerm || (message.lastLogTerm === log.lastTerm && message.lastLogIndex >= log.lastIndex);
   const sticky = isSticky(state) && (preVote || !message.transfer);
-  // A member votes once in a term, for the first candidate that asks (Raft 5.2). If it knows the
-  // term's leader, the term is decided and it votes for nobody.
+  // A member votes at most once per term, first come, first served (Raft 5.2). If it already knows
+  // the term's leader, the election is decided and it grants no vote.
   const free = preVote
     ? term > state.term
     : term === state.term && (state.votedFor === from || (state.votedFor === undefined && state.leader === undefined));
@@ -105,7 +101,7 @@ export function onRequestVote(state: RaftState, message: RequestVote): void {
   state.send({ kind: "RequestVoteReply", from: state.id, to: from, term: granted ? term : state.term, preVote, granted });
 }
 
-/** Counts the answer of a voter, if it belongs to the present campaign. */
+/** Counts a voter's response if it belongs to the current campaign. */
 export function onRequestVoteReply(state: RaftState, message: RequestVoteReply): void {
   const { preVote, granted, from, term } = message;
   if (state.role !== (preVote ? "preCandidate" : "candidate")) return;
@@ -116,16 +112,16 @@ export function onRequestVoteReply(state: RaftState, message: RequestVoteReply):
 }
 
 /**
- * Tells whether this member may campaign. Learners and strangers may not, nor may a member whose
- * log is being replaced by a snapshot.
+ * Returns whether this member may campaign. Learners and non-members may not, nor may a member that
+ * is installing a snapshot.
  *
- * A member that C_new leaves out must still campaign while it does not know that C_new is
- * committed (thesis 4.2.2). Its own vote does not count then. An example:
+ * A member excluded from C_new must still campaign until it knows that C_new is committed (thesis
+ * 4.2.2), although its own vote does not count. For example:
  *
- * 1. A alone leads. C_old,new = {A}, {B} is committed. A appends C_new = {B} and crashes before B
- *    has received it.
- * 2. B needs the vote of A, but A's log is longer, so A refuses. Only A can win, with the vote of
- *    B. It then hands over to B.
+ * 1. A is the leader and only voter. C_old,new = {A}, {B} is committed. A appends C_new = {B} and
+ *    crashes before B receives it.
+ * 2. B needs A's vote, but A rejects the request because its log is longer. Only A can win, with
+ *    B's vote, and it then transfers leadership to B.
  */
 function mayCampaign(state: RaftState): boolean {
   if (state.role === "leader" || state.installingSnapshot || state.term >= TERM_MAX) return false;

@@ -1,40 +1,38 @@
 /**
- * A log entry and its encoding. The leader that proposes an entry encodes it once. The same bytes
- * are then sent to the other members and written to every log. docs/formats.md describes the
- * encoding.
+ * Log entries and their encoding (docs/formats.md). The leader encodes an entry once, and the same
+ * bytes are sent to the other members and written to every log.
  */
 
-/** The kind of an entry. "empty" is the entry with which a leader begins its term. */
+/** The kind of an entry. A leader appends an "empty" entry at the start of its term. */
 export type EntryKind = "command" | "configuration" | "empty";
 
-/** An entry of the log. The other fields repeat what the header of `record` says. */
+/** A log entry. The other fields mirror the header of `record`. */
 export interface Entry {
   readonly index: number;
   readonly term: number;
   /**
-   * The reading of the lease clock, in milliseconds. It never goes back along the log. A state
-   * machine knows no other time.
+   * The lease clock reading in milliseconds, nondecreasing along the log. It is the state machine's
+   * only source of time.
    */
   readonly clockMs: number;
   readonly kind: EntryKind;
   /**
-   * The feature level of the cluster at this entry (Configuration.featureLevel). Every member
-   * applies the entry by the rules of this level, whatever it knows besides. It never goes back
-   * along the log.
+   * The cluster's feature level at this entry (Configuration.featureLevel), nondecreasing along the
+   * log. Every member applies the entry by this level's rules, even if it supports a higher one.
    */
   readonly featureLevel: number;
-  /** The whole encoding, header included. Nobody changes these bytes once the entry is sealed. */
+  /** The full encoding, including the header. Immutable once the entry is sealed. */
   readonly record: Uint8Array;
 }
 
 /**
- * The bytes that a proposer leaves free in front of its payload. sealEntry() writes the header
- * there, so that the payload is not copied.
+ * The space that a proposer reserves before its payload, so that sealEntry() can write the header
+ * without copying the payload.
  */
 export const ENTRY_HEADER_BYTES = 32;
 export const ENTRY_VERSION = 1;
 
-/** The header counts the feature levels from 0: level 1 is stored as 0. */
+/** The header stores the feature level minus one, so level 1 is stored as 0. */
 const FEATURE_LEVEL_AT = 6;
 
 const KINDS: readonly EntryKind[] = ["command", "configuration", "empty"];
@@ -54,22 +52,21 @@ export function sealEntry(record: Uint8Array, fields: Omit<Entry, "record">): En
 }
 
 /**
- * Returns the feature level of the entry that begins at `offset`. It has the same place in every
- * version, so that a program knows an entry that is too new for it.
+ * Returns the feature level of the entry at `offset`. The field has the same position in every
+ * version, so that a build can recognize an entry that is too new for it.
  */
 export function entryFeatureLevel(bytes: Uint8Array, offset: number): number {
   return new DataView(bytes.buffer, bytes.byteOffset + offset, ENTRY_HEADER_BYTES).getUint16(FEATURE_LEVEL_AT, true) + 1;
 }
 
-/** Returns the payload: the bytes behind the header, as a view and not a copy. */
+/** Returns a view of the payload, the bytes after the header. */
 export function entryPayload(entry: Entry): Uint8Array {
   return entry.record.subarray(ENTRY_HEADER_BYTES);
 }
 
 /**
- * Decodes the entry that begins at `offset`. Its record is a view of `bytes`. Returns undefined if
- * the bytes there are not one whole, well-formed entry: they are too short, of another version or
- * kind, or hold a number that is not a safe integer.
+ * Decodes the entry at `offset`. Its record is a view into `bytes`. Returns undefined if the entry
+ * is truncated, has an unknown version or kind, or contains a number that is not a safe integer.
  */
 export function decodeEntry(bytes: Uint8Array, offset: number): Entry | undefined {
   if (offset < 0 || bytes.byteLength - offset < ENTRY_HEADER_BYTES) return undefined;

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { commandEntry, idOf, TestCluster } from "./test/cluster.ts";
 
-test("at feature level 1, whose heartbeats do not tell all that is committed, a member that lags has not caught up", () => {
+test("at feature level 1, where heartbeats omit part of what is committed, a lagging member is not caught up", () => {
   const member = new TestCluster({ letters: "ABC" }).member("A");
   const envelope = { from: idOf("B"), to: member.id, term: 2 };
   const heartbeat = { kind: "Heartbeat", ...envelope, commitIndex: 0, leaderCommitIndex: 0, round: 1, clockMs: 0 } as const;
@@ -13,10 +13,10 @@ test("at feature level 1, whose heartbeats do not tell all that is committed, a 
   assert.equal(member.raft.hasCaughtUp, false);
 });
 
-test("a member that took long to catch up also needs what was committed meanwhile", () => {
+test("a member that was slow to catch up also needs what was committed in the meantime", () => {
   const member = new TestCluster({ letters: "ABC" }).member("A");
   const envelope = { from: idOf("B"), to: member.id, term: 2 };
-  /** The leader has committed up to `commitIndex`, and the member gets the entries up to `length`. */
+  /** The leader has committed up to `commitIndex`, and the member receives entries up to `length`. */
   const hear = (length: number, commitIndex: number): boolean => {
     const entries = Array.from({ length }, (_, at) => commandEntry({ index: at + 1, term: 2 }));
     member.advance(100);

@@ -1,9 +1,9 @@
 /**
- * The follower's half of log replication (Raft 5.3): which entries it takes, and how a refusal
- * tells the leader where to look next.
+ * The follower side of log replication (Raft 5.3): which entries to accept, and how a rejection
+ * hints where the leader should probe next.
  *
- * The caller has made sure that the message is of the current term and comes from the leader of
- * that term. The answers made here leave only when the entries are on this member's disk.
+ * The caller has already verified that the message is from the current term's leader.
+ * Acknowledgments created here are sent only after the entries have been persisted locally.
  */
 import { MEMBERS_LEVEL } from "../levels.ts";
 import type { Configuration } from "./configuration.ts";
@@ -12,10 +12,10 @@ import { configurationOf } from "./membership.ts";
 import type { AppendEntries, Heartbeat } from "./message.ts";
 import type { RaftState } from "./state.ts";
 
-/** After this many rounds a member counts as caught up, even if it always lags. */
+/** After this many rounds a member counts as caught up, even if it keeps lagging. */
 const CATCH_UP_ROUNDS_MAX = 5;
 
-/** Takes the entries of a message, or refuses them. */
+/** Accepts or rejects the entries in an AppendEntries message. */
 export function onAppendEntries(state: RaftState, message: AppendEntries): void {
   if (!isWellFormedAppend(message)) return;
   state.offeredIndex = message.commitIndex;
@@ -24,12 +24,12 @@ export function onAppendEntries(state: RaftState, message: AppendEntries): void 
 }
 
 /**
- * Handles an append that begins before this member's commit index. Committed entries agree already
- * and are never changed. Only the entries behind the commit index are taken.
+ * Handles an append that starts before this member's commit index. Committed entries already match
+ * and never change, so only the entries after the commit index are accepted.
  *
- * Such an append need not be a late one. While a leader looks for the place where the logs agree,
- * it sends the same entries again, together with new ones, until this disk has answered. If the
- * new ones were ignored, this member would learn nothing in the meantime.
+ * Such an append is not necessarily stale. While probing for the match point, a leader keeps
+ * resending the same entries along with new ones until this member's disk write completes. Ignoring
+ * the new ones would leave this member without updates in the meantime.
  */
 function onCommittedBefore(state: RaftState, message: AppendEntries): void {
   const { commitIndex } = state;
@@ -37,8 +37,8 @@ function onCommittedBefore(state: RaftState, message: AppendEntries): void {
   const known = commitIndex - prevLogIndex;
   const last = entries[known - 1];
   if (last === undefined || known === entries.length) return accept(state, from, commitIndex);
-  // A leader has every committed entry (Raft 5.4.3). The sender has another one at this index, so
-  // it is not a leader.
+  // A leader has every committed entry (Raft 5.4.3), so a sender with a different entry at this
+  // index cannot be the leader.
   if (last.term !== state.log.termAt(commitIndex)) return;
   takeFrom(state, { ...message, prevLogIndex: commitIndex, prevLogTerm: last.term, entries: entries.slice(known) });
 }
@@ -58,11 +58,12 @@ function takeFrom(state: RaftState, message: AppendEntries): void {
 }
 
 /**
- * Takes the leader's commit index and its lease clock. The commit index in a heartbeat is never
- * higher than what this member has acknowledged. But if its disk has lost the log's tail since,
- * entries that the tail had replaced are back. So the index is used only if the log ends in the
- * leader's term, which makes it a prefix of the leader's log (Raft 5.3). Until then, appends carry
- * the commit index. A heartbeat with round 0 needs no reply.
+ * Adopts the leader's commit index and lease clock. A heartbeat with round 0 needs no reply.
+ *
+ * A heartbeat's commit index never exceeds what this member has acknowledged. But if the disk has
+ * since lost the tail of the log, the entries that the tail had overwritten are back. The index is
+ * therefore used only if the log ends in the leader's term, which makes it a prefix of the leader's
+ * log (Raft 5.3). Until then, the commit index comes from appends.
  */
 export function onHeartbeat(state: RaftState, message: Heartbeat): void {
   followCatchUp(state, message);
@@ -74,8 +75,8 @@ export function onHeartbeat(state: RaftState, message: Heartbeat): void {
 }
 
 /**
- * A member catches up in rounds (thesis 4.2.1). If one takes longer than an election timeout, much
- * may have been written meanwhile, so another one follows.
+ * A member catches up in rounds (thesis 4.2.1). If a round takes longer than an election timeout, a
+ * lot may have been written in the meantime, so another round follows.
  */
 function followCatchUp(state: RaftState, message: Heartbeat): void {
   const { catchUp, now } = state;
@@ -88,8 +89,8 @@ function followCatchUp(state: RaftState, message: Heartbeat): void {
 }
 
 /**
- * Returns all that is committed, if it is known. A heartbeat of level 1 does not tell it. But on
- * each new link, a leader sends an append or offers a snapshot.
+ * Returns the leader's full commit index, if known. Heartbeats at feature level 1 do not carry it,
+ * but a leader sends an append or a snapshot offer on every new connection.
  */
 function leaderCommitOf({ configuration, offeredIndex }: RaftState, { leaderCommitIndex }: Heartbeat): number | undefined {
   if (configuration.featureLevel >= MEMBERS_LEVEL) return leaderCommitIndex;
@@ -97,8 +98,8 @@ function leaderCommitOf({ configuration, offeredIndex }: RaftState, { leaderComm
 }
 
 /**
- * Tells the leader up to which index this log agrees with the leader's log. The message leaves
- * once the entries up to there are on disk.
+ * Acknowledges that this log matches the leader's through `index`. The message is sent once those
+ * entries are persisted.
  */
 export function accept(state: RaftState, to: string, index: number): void {
   state.send({
@@ -114,9 +115,9 @@ export function accept(state: RaftState, to: string, index: number): void {
 }
 
 /**
- * Refuses an append, and tells the leader where this log could agree with one that has
- * `prevLogTerm` at `prevLogIndex`. The search skips whole terms. It ends at the commit index at
- * the latest, because committed entries do agree.
+ * Rejects an append, with a hint of where this log could match one that has `prevLogTerm` at
+ * `prevLogIndex`. The search skips whole terms and never goes below the commit index, because
+ * committed entries always match.
  */
 function refuse(state: RaftState, { from: to, prevLogIndex: index, prevLogTerm }: AppendEntries): void {
   const { log } = state;
@@ -134,7 +135,7 @@ function refuse(state: RaftState, { from: to, prevLogIndex: index, prevLogTerm }
   });
 }
 
-/** Returns the position in `entries` of the first entry that this log does not hold. */
+/** Returns the position in `entries` of the first entry that is not already in the log. */
 function firstNew(state: RaftState, entries: readonly Entry[]): number {
   const { log } = state;
   let place = 0;
@@ -146,8 +147,8 @@ function firstNew(state: RaftState, entries: readonly Entry[]): number {
 }
 
 /**
- * Appends the entries and first truncates what conflicts with them. If one of them is a malformed
- * configuration, it takes none and returns false.
+ * Truncates any conflicting suffix and appends the entries. If one of them is a malformed
+ * configuration, appends nothing and returns false.
  */
 function takeIn(state: RaftState, entries: readonly Entry[]): boolean {
   const configurations = new Map<number, Configuration>();

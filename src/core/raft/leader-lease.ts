@@ -1,23 +1,23 @@
 /**
- * The leader lease (thesis 6.4.1): the time during which no other member can have become leader.
- * While it lasts, the leader answers reads without asking anybody.
+ * The leader lease (thesis 6.4.1): the period during which no other member can have become leader.
+ * While it lasts, the leader serves reads without contacting its peers.
  *
- * The lease counts from the moment at which the latest confirmed round of heartbeats was sent.
- * Each member of the quorum that confirmed the round refuses its vote for electionTimeoutMs after
- * it received the round, even if it restarts (election.ts).
+ * The lease is measured from when the latest confirmed heartbeat round was sent. Each member of the
+ * confirming quorum rejects vote requests for electionTimeoutMs after receiving the round, even
+ * across a restart (election.ts).
  *
  * Two events end the lease early:
  *
- * * The leader sends TimeoutNow. The target then campaigns although others refuse votes, and the
- *   leader cannot know when. So it takes no lease again in its term.
- * * The machine was suspended. Its monotonic clock may have stood still for that time. So a round
- *   that was sent before the suspension confirms nothing after it.
+ * * The leader sends TimeoutNow. The target's campaign bypasses stickiness and the leader cannot
+ *   know when it will start, so the leader holds no lease for the rest of its term.
+ * * The machine is suspended. Its monotonic clock may stop during that time, so a round sent before
+ *   the suspension confirms nothing after it.
  */
 import { agreedValue, isSoleVoter } from "./quorum.ts";
 import { SUSPENSION_MS } from "./options.ts";
 import type { RaftState } from "./state.ts";
 
-/** The part of a member's state that belongs to the leader lease. */
+/** A member's leader lease state. */
 export class LeaderLeaseState {
   /** The time at which the latest confirmed round was sent. */
   confirmedSentAt: number = Number.NEGATIVE_INFINITY;
@@ -25,14 +25,9 @@ export class LeaderLeaseState {
   roundMin = 0;
   /** The term in which this member sent TimeoutNow, or 0. */
   forfeitedTerm = 0;
-  /**
-   * The wall clock minus the monotonic clock, as of the first comparison or of the last
-   * suspension.
-   */
+  /** The wall clock minus the monotonic clock, as of the first comparison or the last suspension. */
   clockOffset: number | undefined;
-  /**
-   * The shortest time for which any other member refuses votes after it has heard from a leader.
-   */
+  /** The shortest time for which any peer rejects vote requests after hearing from a leader. */
   stickinessMsMin: number = Number.POSITIVE_INFINITY;
 }
 
@@ -40,35 +35,35 @@ export class LeaderLeaseState {
 export function leaseUntil(state: RaftState): number {
   const { lease, timing } = state;
   if (!state.ready || lease.forfeitedTerm === state.term) return 0;
-  // A leader that C_new leaves out takes no lease. It cannot tell whether the members that vote
-  // under C_new alone have heard from it.
+  // A leader excluded from C_new holds no lease, because it cannot know whether the members that
+  // vote under C_new alone have heard from it.
   if (!state.configuration.incoming.includes(state.id)) return 0;
   const sentAt = isSoleVoter(state.configuration, state.id) ? state.now : lease.confirmedSentAt;
   const until = sentAt + Math.min(timing.electionTimeoutMs, lease.stickinessMsMin) - timing.leaseDriftMs;
   return until > Math.max(0, sentAt) ? until : 0;
 }
 
-/** Notes that a quorum has confirmed the round that was sent at `sentAt`. */
+/** Records that a quorum has confirmed the round sent at `sentAt`. */
 export function onRoundConfirmed(state: RaftState, round: number, sentAt: number): void {
   if (round >= state.lease.roundMin) state.lease.confirmedSentAt = Math.max(state.lease.confirmedSentAt, sentAt);
 }
 
-/** Ends the lease. Only a round that is sent from now on can begin it again. */
+/** Drops the lease. Only a round sent from now on can reacquire it. */
 export function dropLease(state: RaftState): void {
   state.lease.confirmedSentAt = Number.NEGATIVE_INFINITY;
   state.lease.roundMin = state.round + 1;
 }
 
-/** Ends the lease for the rest of the term. */
+/** Forfeits the lease for the rest of the term. */
 export function forfeitLease(state: RaftState): void {
   dropLease(state);
   state.lease.forfeitedTerm = state.term;
 }
 
 /**
- * Drops the lease if the wall clock and the monotonic clock have moved apart, which shows that the
- * machine was suspended. The stored offset changes only when the lease is dropped, so that many
- * short suspensions add up.
+ * Drops the lease if the wall clock and the monotonic clock have drifted apart, which indicates
+ * that the machine was suspended. The stored offset is updated only when the lease is dropped, so
+ * that many short suspensions accumulate.
  */
 export function noticeSuspension(state: RaftState, wallNow: number): void {
   const offset = wallNow - state.now;
@@ -79,8 +74,8 @@ export function noticeSuspension(state: RaftState, wallNow: number): void {
 }
 
 /**
- * Returns the latest time by which a quorum has answered this leader. It is Infinity if the leader
- * is a quorum alone.
+ * Returns the latest time at which this leader had heard from a quorum, or Infinity if it forms a
+ * quorum on its own.
  */
 export function quorumHeardAt(state: RaftState): number {
   return agreedValue(state.configuration, (id) =>

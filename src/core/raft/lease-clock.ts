@@ -1,23 +1,22 @@
 /**
- * The lease clock counts milliseconds and never goes back along the log. Every entry carries a
- * reading of it. A state machine knows no other time.
+ * The lease clock, the state machine's only source of time. It counts milliseconds, every entry
+ * carries a reading, and readings never decrease along the log.
  *
- * A new leader continues from the last reading that it received, plus the time that its own
- * monotonic clock has counted since. That is never more than the time that has truly passed. So a
- * change of leader can make the lease clock late by the delay of one message, but never early.
- * Leaders send their reading with each heartbeat, so that a member that was restarted knows the
- * reading too.
+ * A new leader resumes from the last reading that it received plus the time that its own monotonic
+ * clock has counted since, which never exceeds the real elapsed time. A leader change can therefore
+ * put the lease clock behind by one message delay, but never ahead. Leaders include their reading
+ * in every heartbeat so that a restarted member learns it too.
  */
 import { ENTRY_HEADER_BYTES, entryPayload, type Entry } from "./entry.ts";
 
-/** The two times in the payload of a term's first entry. */
+/** Size of the two timestamps in the payload of a term's first entry. */
 const TIMES_BYTES = 16;
-/** The bound on the name of a clock's origin. Every real name is shorter. */
+/** Limit on the name of a clock origin. Every real name is shorter. */
 const ORIGIN_BYTES_MAX = 1_024;
 
-/** The lease clock of one member. `now` is always the time of the local monotonic clock. */
+/** One member's lease clock. `now` is always the local monotonic time. */
 export class LeaseClock {
-  /** The last reading that was received, and the local time at which it came. */
+  /** The last reading received, and the local time at which it arrived. */
   #reading: number;
   #readAt: number;
   /** The reading in the last entry of the log. */
@@ -29,26 +28,23 @@ export class LeaseClock {
     this.#last = reading;
   }
 
-  /** Returns the reading for an entry that is proposed now. */
+  /** Returns the reading for an entry proposed now. */
   now(now: number): number {
     return Math.max(this.#last, Math.floor(this.#reading + Math.max(0, now - this.#readAt)));
   }
 
-  /**
-   * Returns the reading that a leader sends in its heartbeats. It is rounded down, so that it is
-   * never ahead of the clock.
-   */
+  /** Returns the reading for a leader's heartbeats, rounded down so that it is never ahead of the clock. */
   told(now: number): number {
     return Math.floor(this.now(now));
   }
 
   /**
-   * Takes over the leader's reading.
+   * Adopts the leader's reading.
    *
-   * Without it, a member that receives no entry for a long time, or that was restarted, would know
-   * only the last reading in its log. If it then became leader, it would give all leases that much
-   * more time. The reading replaces the old one even if it is lower, so that clocks that run at
-   * different rates do not move apart.
+   * Otherwise a member that has restarted, or has received no entries for a long time, would know
+   * only the last reading in its log, and would extend every lease by the difference if it became
+   * leader. The new reading replaces the old one even if it is lower, so that clocks running at
+   * different rates do not drift apart.
    */
   onHeard(clockMs: number, now: number): void {
     if (clockMs < this.#last) return;
@@ -56,7 +52,7 @@ export class LeaseClock {
     this.#readAt = now;
   }
 
-  /** Notes that an entry from another member is the last one of the log. */
+  /** Records that the log now ends with an entry received from another member. */
   onReceived(clockMs: number, now: number): void {
     this.#reading = clockMs;
     this.#readAt = now;
@@ -64,17 +60,17 @@ export class LeaseClock {
   }
 
   /**
-   * Notes an entry that this member has proposed. The count goes on from the same base as before,
-   * because a new base would lose a fraction of a millisecond with each entry.
+   * Records an entry proposed by this member. The base is left unchanged, because rebasing would
+   * lose a fraction of a millisecond per entry.
    */
   onProposed(clockMs: number): void {
     this.#last = clockMs;
   }
 }
 
-/** Holds the readings of a machine's clocks at one moment. */
+/** Simultaneous readings of a machine's clocks. */
 export interface MachineTime {
-  /** The monotonic clock, and the name of the origin that it counts from. */
+  /** The monotonic clock, and the name of its origin. */
   readonly now: number;
   readonly origin: string;
   /** The wall clock. */
@@ -82,27 +78,24 @@ export interface MachineTime {
 }
 
 /**
- * A reading of the lease clock together with what the clocks of the leader's machine showed at
- * that moment.
+ * A lease clock reading paired with simultaneous readings of the clocks on the leader's machine.
  *
- * The lease clock and the monotonic clock advance together for as long as the term lasts. So a
- * member that is started again on the same machine can compute how much time has passed, even if
- * nothing was written meanwhile.
+ * The lease clock and the monotonic clock advance together throughout a term, so a member that
+ * restarts on the same machine can compute the elapsed time even if nothing was written in between.
  */
 export interface ClockMark extends MachineTime {
   readonly term: number;
-  /** The reading of the lease clock. */
+  /** The lease clock reading. */
   readonly clockMs: number;
 }
 
 /**
- * Returns the reading of the lease clock at the time `here`, in the last term of the log. Returns
- * undefined if the mark belongs to a clock with another origin, or to another term.
+ * Returns the lease clock reading at time `here`, within the last term of the log. Returns
+ * undefined if the mark is from a different clock origin or term.
  *
- * The wall clock can only make the reading smaller. Copies of a virtual machine that was running
- * have the same name for their origin, and monotonic clocks that differ. If the data went from one
- * copy to another, the monotonic clock alone could count more time than has passed, and end leases
- * too early.
+ * The wall clock can only lower the reading. Clones of a running virtual machine share an origin
+ * name but have different monotonic clocks. If the data moved from one clone to another, the
+ * monotonic clock alone could overestimate the elapsed time and expire leases early.
  */
 export function readingSince(mark: ClockMark, term: number, here: MachineTime): number | undefined {
   if (here.origin === "" || mark.origin !== here.origin || mark.term !== term) return undefined;
@@ -111,9 +104,9 @@ export function readingSince(mark: ClockMark, term: number, here: MachineTime): 
 }
 
 /**
- * Makes the record of the entry with which a leader begins its term. Its payload holds the rest of
- * the mark: the term and the reading of the lease clock are in the entry's header. `origin` is
- * ASCII. If it is empty, the record has no payload.
+ * Creates the record for a leader's first entry of its term. The entry header already holds the
+ * mark's term and lease clock reading, and the payload holds the rest. `origin` is ASCII. If it is
+ * empty, the record has no payload.
  *
  *   f64 monotonic milliseconds | f64 wall-clock milliseconds | origin
  */
@@ -127,7 +120,7 @@ export function termStartRecord({ now, wallNow, origin }: MachineTime): Uint8Arr
   return record;
 }
 
-/** Returns the mark in the entry with which a term began, or undefined if the entry has none. */
+/** Returns the mark in a term's first entry, or undefined if it has none. */
 export function markOf(termStart: Entry): ClockMark | undefined {
   const { term, clockMs, kind } = termStart;
   const payload = entryPayload(termStart);

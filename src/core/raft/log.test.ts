@@ -20,13 +20,13 @@ function emptyLog(): RaftLog {
   });
 }
 
-/** A simple log to compare with: an array that holds every entry. */
+/** A reference log: an array that holds every entry. */
 class ArrayLog {
   entries: Entry[] = [];
   firstIndex: number = BASE.lastIncludedIndex + 1;
   persistedIndex: number = BASE.lastIncludedIndex;
   commitIndex: number = BASE.lastIncludedIndex;
-  /** The content that the disk will have after each write that is under way. */
+  /** The disk contents after each in-flight write. */
   writes: (readonly Entry[])[] = [];
   disk: readonly Entry[] = [];
 
@@ -53,7 +53,7 @@ const operations = fc.array(
   { minLength: 1, maxLength: 80 },
 );
 
-test("the log gives the same answers as an array, and reports as persisted only what the disk holds", () => {
+test("the log matches an array, and reports as persisted only what is on disk", () => {
   const property = fc.property(operations, (list) => {
     const log = emptyLog();
     const model = new ArrayLog();
@@ -73,8 +73,8 @@ test("the log gives the same answers as an array, and reports as persisted only 
       } else if (kind === "replace") {
         const from = model.commitIndex + 1 + (place % Math.max(1, model.lastIndex - model.commitIndex));
         if (from > model.lastIndex) continue;
-        // The new entries sometimes have an old term, so that an entry returns with the index and
-        // term that it had before.
+        // New entries sometimes reuse an old term, so that an entry reappears with its previous
+        // index and term.
         term += size > 1 ? 1 : 0;
         term = Math.max(term, model.termAt(from - 1) ?? term);
         log.truncate(from);
@@ -112,8 +112,7 @@ test("the log gives the same answers as an array, and reports as persisted only 
         if (index > log.persistedIndex && index <= model.lastIndex)
           assert.ok(entry !== undefined, `${index} is not on disk, so in memory`);
         if (index > BASE.lastIncludedIndex && index <= log.persistedIndex) {
-          // The entry must also be there after every write that is under way, because a later
-          // write must not remove it.
+          // The entry must also survive every in-flight write.
           for (const disk of [model.disk, ...model.writes]) {
             assert.equal(disk[index - BASE.lastIncludedIndex - 1], model.entryAt(index), `${index} is called persisted`);
           }
@@ -138,7 +137,7 @@ test("the log gives the same answers as an array, and reports as persisted only 
   fc.assert(property, { numRuns: 500 });
 });
 
-test("entries leave memory only above the bound, oldest first, and only once they are settled", () => {
+test("entries are evicted from memory only above the limit, oldest first, and only once settled", () => {
   const log = emptyLog();
   for (let i = 0; i < 10; i++) log.append(commandEntry({ index: 4 + i, term: 2 }, "x".repeat(68)));
   assert.deepEqual([log.memoryBytes, log.unsettledBytes], [1_000, 1_000]);

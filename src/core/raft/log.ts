@@ -1,24 +1,23 @@
 /**
- * The log as its member sees it (Raft 5.3). It knows the term of every index, as runs of equal
- * terms, and holds the newest entries in memory. It knows which entries were handed to the disk
- * and which the disk has confirmed. It does not read or write, and it does not decide what is
- * committed.
+ * A member's view of the Raft log (Raft 5.3). It tracks the term of every index as runs of equal
+ * terms, keeps the newest entries in memory, and tracks which entries have been submitted to the
+ * disk and which have been persisted. It performs no I/O and does not decide what is committed.
  *
- *   firstIndex - 1 <= lastIndex; the term is known from firstIndex - 1 to lastIndex
- *   entries in memory: contiguous, [memoryFirst, lastIndex]; an entry stays there until persisted
+ *   firstIndex - 1 <= lastIndex; terms are known from firstIndex - 1 to lastIndex
+ *   entries in memory are contiguous, [memoryFirst, lastIndex], and stay until persisted
  *   persistedIndex <= lastIndex
  */
 import { assert } from "../assert.ts";
 import type { Entry } from "./entry.ts";
 import type { PersistedTo, RecoveredLog } from "./ready.ts";
 
-/** A write that was handed to the disk and that the disk has not confirmed yet. */
+/** A write that has been submitted to the disk but not yet confirmed. */
 interface PendingWrite {
   readonly index: number;
   readonly term: number;
   /**
-   * Up to this index, the log still holds what this write and the writes before it contain. It
-   * goes down when later entries replace some of theirs.
+   * The index through which the log still matches this write and the ones before it. Lowered when
+   * later entries overwrite some of theirs.
    */
   validThrough: number;
 }
@@ -30,36 +29,28 @@ export class RaftLog {
   #firstIndex: number;
   #lastIndex: number;
   #persistedIndex: number;
-  /**
-   * The entries in memory begin at this position of the array. The positions before it are empty.
-   */
+  /** The in-memory entries start at position `#head` of this array. Earlier positions are empty. */
   #entries: (Entry | undefined)[] = [];
   #head = 0;
   #memoryFirst: number;
   #memoryBytes = 0;
   /**
-   * Runs of equal term. The term #runTerms[i] holds from index #runStarts[i] up to the next start.
-   * Both arrays ascend, and the first run covers firstIndex - 1.
+   * Runs of equal terms: #runTerms[i] applies from index #runStarts[i] up to the next start. Both
+   * arrays are ascending, and the first run covers firstIndex - 1.
    */
   #runStarts: number[] = [];
   #runTerms: number[] = [];
-  /** The index of the first entry that was not handed to the disk yet. */
+  /** The index of the first entry not yet submitted to the disk. */
   #unsavedFrom: number;
-  /**
-   * The writes under way, in the order in which they were handed over. There are as many as the
-   * caller leaves unconfirmed.
-   */
+  /** In-flight writes in submission order. There are as many as the caller leaves unconfirmed. */
   #writes: PendingWrite[] = [];
   /**
-   * All entries up to this index are committed and persisted, or were recovered at the start.
-   * `#unsettledBytes` counts the bytes of the entries behind it.
+   * All entries through this index are committed and persisted, or were recovered at startup.
+   * `#unsettledBytes` is the size of the entries after it.
    */
   #settledIndex: number;
   #unsettledBytes = 0;
-  /**
-   * The last result of slice(). Followers that keep step ask for the same entries, so it is often
-   * used again.
-   */
+  /** The cached result of the last slice(). Followers that are in sync all request the same entries. */
   #slice: readonly Entry[] = NO_ENTRIES;
   #sliceBytesMax = 0;
 
@@ -115,7 +106,7 @@ export class RaftLog {
     return this.#persistedIndex;
   }
 
-  /** The first index whose entry is in memory. It is lastIndex + 1 if none is. */
+  /** The first index whose entry is in memory, or lastIndex + 1 if there is none. */
   get memoryFirst(): number {
     return this.#memoryFirst;
   }
@@ -124,7 +115,7 @@ export class RaftLog {
     return this.#memoryBytes;
   }
 
-  /** The bytes of the entries that are not yet both committed and persisted. */
+  /** Total size of the entries that are not yet both committed and persisted. */
   get unsettledBytes(): number {
     return this.#unsettledBytes;
   }
@@ -146,11 +137,11 @@ export class RaftLog {
   }
 
   /**
-   * Returns the largest index, not above `index`, whose term is at most `term`.
+   * Returns the largest index at or below `index` whose term is at most `term`.
    *
-   * This is the first place where a log that holds `term` at `index` can agree with this one.
-   * Finding it this way costs one message for each term in dispute, not one for each entry (Raft
-   * 5.3). An index that this log no longer knows is returned unchanged.
+   * This is the first candidate for a match with a log that has `term` at `index`. Backtracking
+   * this way takes one message per conflicting term instead of one per entry (Raft 5.3). An index
+   * that this log has already discarded is returned unchanged.
    */
   lastWithTermAtMost(index: number, term: number): number {
     if (index < this.#firstIndex - 1) return index;
@@ -162,7 +153,6 @@ export class RaftLog {
     return this.#firstIndex - 2;
   }
 
-  /** Adds an entry behind the last one. */
   append(entry: Entry): void {
     assert(entry.index === this.#lastIndex + 1, "entries are appended without a gap");
     assert(entry.term >= this.lastTerm, "terms never go down along the log");
@@ -177,7 +167,7 @@ export class RaftLog {
     this.#slice = NO_ENTRIES;
   }
 
-  /** Removes the entry at `from` and everything behind it. */
+  /** Removes the entry at `from` and all that follow it. */
   truncate(from: number): void {
     assert(from >= this.#firstIndex && from <= this.#lastIndex, "truncated entries are in the log");
     const memoryFrom = Math.max(from, this.#memoryFirst);
@@ -196,13 +186,13 @@ export class RaftLog {
     this.#persistedIndex = Math.min(this.#persistedIndex, from - 1);
     this.#settledIndex = Math.min(this.#settledIndex, from - 1);
     this.#unsavedFrom = Math.min(this.#unsavedFrom, from);
-    // The disk is about to replace what these writes hold from here on. That is so even if the new
-    // entry has the same index and term.
+    // From this index on, the disk will overwrite what these writes contain, even if the new entry
+    // has the same index and term.
     for (const write of this.#writes) write.validThrough = Math.min(write.validThrough, from - 1);
     this.#slice = NO_ENTRIES;
   }
 
-  /** Returns the entries that the disk was not given yet, and counts them as handed over. */
+  /** Returns the entries not yet submitted to the disk, and marks them as submitted. */
   takeUnsaved(): readonly Entry[] {
     if (!this.hasUnsaved) return NO_ENTRIES;
     const entries = this.#copy(this.#unsavedFrom, this.#lastIndex);
@@ -212,18 +202,18 @@ export class RaftLog {
   }
 
   /**
-   * Notes that the disk has confirmed the write that ended with this entry, and with it every
-   * earlier write.
+   * Records that the write ending with this entry, and thus every earlier write, has been
+   * persisted.
    *
-   * The index and the term alone do not identify a write:
+   * Index and term alone do not identify a write:
    *
-   * 1. Entry (5, term 2) is handed to the disk. Then (5, term 3) replaces it. Then the leader of
-   *    term 4 replaces that by its own (5, term 2).
-   * 2. The disk confirms the first write. The confirmation names an entry that the log holds
-   *    again, but the disk is about to replace the confirmed bytes.
+   * 1. Entry (5, term 2) is submitted to the disk. (5, term 3) overwrites it, and the leader of
+   *    term 4 then overwrites that with its own copy of (5, term 2).
+   * 2. The disk confirms the first write. The confirmation matches an entry that is in the log
+   *    again, but the disk is about to overwrite the confirmed bytes.
    *
-   * So a confirmation counts for the oldest write that it fits. And it persists only the part of
-   * that write that was not replaced since.
+   * A confirmation therefore applies to the oldest write that it matches, and only to the part of
+   * that write that has not been overwritten since.
    */
   onPersisted({ index, term }: PersistedTo): void {
     const at = this.#writes.findIndex((write) => write.index === index && write.term === term);
@@ -234,7 +224,7 @@ export class RaftLog {
     if (through > this.#persistedIndex) this.#persistedIndex = through;
   }
 
-  /** Notes that all entries up to this index are committed and persisted. */
+  /** Records that all entries through this index are committed and persisted. */
   settle(index: number): void {
     while (this.#settledIndex < index) {
       this.#settledIndex++;
@@ -245,19 +235,19 @@ export class RaftLog {
   }
 
   /**
-   * Removes entries up to `through` from memory, oldest first, for as long as the entries in
-   * memory take more than `bytesMax`.
+   * Evicts entries up to `through` from memory, oldest first, while the in-memory entries exceed
+   * `bytesMax`.
    */
   release(through: number, bytesMax: number): void {
     const last = Math.min(through, this.#persistedIndex, this.#settledIndex);
     while (this.#memoryBytes > bytesMax && this.#memoryFirst <= last) this.#dropFirst();
   }
 
-  /** Notes that the log on disk begins behind this index. */
+  /** Records that the log on disk now starts after this index. */
   discard(through: number): void {
     if (through < this.#firstIndex) return;
     assert(through < this.#unsavedFrom, "only entries that were handed to the disk are discarded");
-    // A snapshot on disk stands for these entries, even if their own write is not confirmed.
+    // A snapshot on disk covers these entries, even if their own write is unconfirmed.
     this.#persistedIndex = Math.max(this.#persistedIndex, through);
     this.settle(through);
     this.#firstIndex = through + 1;
@@ -267,10 +257,7 @@ export class RaftLog {
     this.#runTerms.splice(0, first);
   }
 
-  /**
-   * Begins again behind a snapshot. Nothing of the earlier log remains, neither on disk nor in
-   * memory.
-   */
+  /** Restarts the log after a snapshot. Nothing of the old log remains, on disk or in memory. */
   reset(base: { readonly index: number; readonly term: number }): void {
     this.#firstIndex = base.index + 1;
     this.#lastIndex = base.index;
@@ -289,9 +276,8 @@ export class RaftLog {
   }
 
   /**
-   * Returns entries in memory from `from` to at most `through`. It stops before it would pass
-   * `bytesMax`, but always returns the first entry. The result is empty if `from` is not in
-   * memory.
+   * Returns in-memory entries from `from` to at most `through`, limited to `bytesMax` but always
+   * including the first entry. The result is empty if `from` is not in memory.
    */
   slice(from: number, through: number, bytesMax: number): readonly Entry[] {
     if (!(from >= this.#memoryFirst)) return NO_ENTRIES;
@@ -332,8 +318,8 @@ export class RaftLog {
   }
 
   /**
-   * Returns the run that holds an index at or above firstIndex - 1. It tries the last run first,
-   * because most calls ask about the newest entries.
+   * Returns the run that contains an index at or above firstIndex - 1. Checks the last run first,
+   * since most lookups are for recent entries.
    */
   #runOf(index: number): number {
     let high = this.#runStarts.length - 1;

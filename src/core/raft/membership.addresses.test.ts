@@ -18,7 +18,7 @@ function urlsOf(cluster: TestCluster, at: string, of: string): readonly string[]
   return cluster.member(at).raft.configuration.members.find(({ id }) => id === idOf(of))?.clientAddresses;
 }
 
-test("a change of a member's addresses leaves everything else as it is", () => {
+test("changing a member's addresses changes nothing else", () => {
   const letters = fc.subarray([..."ABCDEF"], { minLength: 1 });
   const property = fc.property(letters, fc.nat(5), fc.array(fc.webUrl(), { maxLength: 16 }), (voters, at, clientAddresses) => {
     const learners = [..."ABCDEF"].filter((letter) => !voters.includes(letter)).join("");
@@ -32,7 +32,7 @@ test("a change of a member's addresses leaves everything else as it is", () => {
   fc.assert(property, { numRuns: 100 });
 });
 
-test("impossible addresses are refused with a reason", () => {
+test("invalid addresses are rejected with a reason", () => {
   const current = configurationOfLetters({ voters: "ABC" });
   assert.match(String(changeAddresses(current, idOf("D"), { clientAddresses: URLS })), /not a member/);
   assert.match(
@@ -44,7 +44,7 @@ test("impossible addresses are refused with a reason", () => {
   assert.equal(changeAddresses(joint, idOf("A"), { clientAddresses: URLS }), "a change of membership is under way");
 });
 
-test("new addresses are committed as one entry and are then in every member's log", () => {
+test("new addresses are committed as one entry and reach every member's log", () => {
   const cluster = three();
   const a = cluster.elect("A");
   const before = a.raft.lastIndex;
@@ -61,7 +61,7 @@ test("new addresses are committed as one entry and are then in every member's lo
   assert.match(cluster.member("B").raft.proposeAddresses(idOf("B"), { clientAddresses: [] }) ?? "", /not the leader/);
 });
 
-test("addresses are refused while voters change, and do not bring old voters back afterwards", () => {
+test("an address change is rejected during a voter change, and does not restore old voters afterward", () => {
   const cluster = three();
   const a = cluster.elect("A");
   assert.equal(a.raft.proposeConfiguration(changeTo("ABD")), undefined);
@@ -78,7 +78,7 @@ test("addresses are refused while voters change, and do not bring old voters bac
   assert.deepEqual(urlsOf(cluster, "D", "B"), URLS);
 });
 
-test("new addresses are taken back when their entry is truncated", () => {
+test("new addresses are rolled back when their entry is truncated", () => {
   const cluster = three();
   const a = cluster.elect("A");
   assert.equal(a.raft.proposeAddresses(idOf("A"), { clientAddresses: URLS }), undefined);

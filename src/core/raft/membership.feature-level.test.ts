@@ -16,7 +16,7 @@ const levelsIn = (cluster: TestCluster, letter: string): readonly number[] => {
   return raft.entries(raft.firstIndex, raft.lastIndex, 1_000_000).map(({ featureLevel }) => featureLevel);
 };
 
-test("entries have the feature level of the cluster from the entry on that raises it", () => {
+test("entries carry the cluster's feature level, starting with the entry that raises it", () => {
   const cluster = three();
   const a = cluster.elect("A");
   a.propose("x");
@@ -28,13 +28,13 @@ test("entries have the feature level of the cluster from the entry on that raise
     assert.deepEqual(levelsIn(cluster, letter).slice(-3), [1, 2, 2]);
     assert.equal(cluster.member(letter).raft.configuration.featureLevel, 2);
   }
-  // The next leader goes on with the level that it finds in its log.
+  // The next leader continues with the level in its log.
   const b = cluster.elect("B");
   b.propose("z");
   assert.equal(levelsIn(cluster, "B").at(-1), 2);
 });
 
-test("the feature level stays when members change, and never goes down", () => {
+test("the feature level survives membership changes and never decreases", () => {
   const cluster = three();
   const a = cluster.elect("A");
   assert.equal(a.raft.proposeFeatureLevel(3), undefined);
@@ -51,7 +51,7 @@ test("the feature level stays when members change, and never goes down", () => {
   assert.equal(cluster.member("D").raft.configuration.featureLevel, 3);
 });
 
-test("a feature level that was not committed is taken back with its entry", () => {
+test("an uncommitted feature level is rolled back with its entry", () => {
   const cluster = three();
   const a = cluster.elect("A");
   assert.equal(a.raft.proposeFeatureLevel(2), undefined);

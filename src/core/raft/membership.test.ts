@@ -23,7 +23,7 @@ const changes = fc
   })
   .filter(({ voters }) => voters !== "");
 
-test("a configuration survives encoding, whatever its texts hold", () => {
+test("a configuration with arbitrary strings round-trips through encoding", () => {
   const text = fc.string({ unit: "binary", maxLength: 40 });
   const property = fc.property(
     letters,
@@ -40,7 +40,7 @@ test("a configuration survives encoding, whatever its texts hold", () => {
   fc.assert(property, { numRuns: 200 });
 });
 
-test("decoding returns undefined for bytes that were cut, lengthened or changed, and never throws", () => {
+test("decoding returns undefined for truncated, extended or corrupted bytes, and never throws", () => {
   const bytes = encodeConfiguration(configurationOfLetters({ voters: "ABC", outgoing: "BCD", learners: "E", learnersNext: "D" }));
   for (let length = 0; length < bytes.byteLength; length++)
     assert.equal(decodeConfiguration(bytes.subarray(0, length)), undefined);
@@ -66,7 +66,7 @@ test("lists that overlap, repeat, are out of order or lack a record are not well
   assert.ok(!isWellFormed({ ...good, incoming: ["A"] }));
 });
 
-test("a change of voters goes through a joint configuration to the wanted one, and any other change takes one step", () => {
+test("a voter change goes through a joint configuration, and any other change takes one step", () => {
   const property = fc.property(changes, changes, (before, after) => {
     const current = configurationOfLetters(before);
     const next = changeConfiguration(current, changeTo(after.voters, after.learners));
@@ -80,7 +80,7 @@ test("a change of voters goes through a joint configuration to the wanted one, a
   fc.assert(property, { numRuns: 300 });
 });
 
-test("changes that make no sense are refused with a reason", () => {
+test("invalid changes are rejected with a reason", () => {
   const current = configurationOfLetters({ voters: "ABC" });
   const refused = (change: Parameters<typeof changeConfiguration>[1]): string => {
     const next = changeConfiguration(current, change);
@@ -103,7 +103,7 @@ test("changes that make no sense are refused with a reason", () => {
   assert.equal(changeConfiguration(joint, changeTo("A")), "a change of membership is under way");
 });
 
-test("a learner without an incarnation gets one once, and does not vote before", () => {
+test("a learner without an incarnation is assigned one once, and cannot vote until then", () => {
   const added = { ...recordOf("B", ""), isAdded: true } as const;
   const members = [recordOf("A"), added];
   const current = changeConfiguration(configurationOfLetters({ voters: "A" }), { ...changeTo("A", "B"), members });
@@ -118,7 +118,7 @@ test("a learner without an incarnation gets one once, and does not vote before",
   assert.equal(changeConfiguration(next, again), `member ${idOf("B")} was recorded with another incarnation`);
 });
 
-test("the history returns the configuration in force at every index, also after truncating and discarding", () => {
+test("the history returns the effective configuration at every index, even after truncating and discarding", () => {
   const [base, second, third] = ["A", "AB", "ABC"].map((voters) => configurationOfLetters({ voters })) as [
     Configuration,
     Configuration,

@@ -1,9 +1,9 @@
 /**
- * Changes of membership (Raft 6, thesis 4), as pure functions from one configuration to the next,
- * and the configurations that a log holds.
+ * Membership changes (Raft 6, thesis 4) as pure functions from one configuration to the next, and
+ * the history of the configurations in a log.
  *
- * Any change of voters goes through a joint configuration. Learners and records change in one
- * step. The files commit.ts and raft.ts decide who proposes a change and when the joint
+ * Every change of voters goes through a joint configuration, whereas learners and member records
+ * change in one step. commit.ts and raft.ts decide who proposes a change and when the joint
  * configuration ends.
  */
 import { assert } from "../assert.ts";
@@ -20,24 +20,22 @@ import { entryPayload, type Entry } from "./entry.ts";
 
 export { decodeConfiguration, encodeConfiguration } from "./configuration-codec.ts";
 
-/**
- * The membership that is wanted. Every id in `voters` and `learners` has one record in `members`.
- */
+/** The desired membership. Every ID in `voters` and `learners` has one record in `members`. */
 export interface ConfigurationChange {
   readonly voters: readonly MemberId[];
   readonly learners: readonly MemberId[];
   readonly members: readonly MemberRecord[];
 }
 
-/** Tells whether every quorum needs a majority of both C_old and C_new. */
+/** Returns whether a quorum needs majorities of both C_old and C_new. */
 export function isJoint(configuration: Configuration): boolean {
   return configuration.outgoing.length > 0;
 }
 
 /**
- * Returns the configuration to append for a change, or a text that says why the change is refused.
- * The result is joint if the voters differ, else final. A member keeps the incarnation that it was
- * recorded with. A learner may be recorded without one, and gets it once.
+ * Returns the configuration to append for a change, or a message explaining why it is rejected. The
+ * result is joint if the voters differ, and final otherwise. A member's recorded incarnation never
+ * changes, except that a learner recorded without one may be assigned one once.
  */
 export function changeConfiguration(current: Configuration, change: ConfigurationChange): Configuration | string {
   if (isJoint(current)) return "a change of membership is under way";
@@ -59,14 +57,14 @@ export function changeConfiguration(current: Configuration, change: Configuratio
     if (next !== undefined && next.incarnation !== member.incarnation && !isClaimed)
       return `member ${member.id} was recorded with another incarnation`;
   }
-  // Its vote could be given by two processes that both take themselves for this member.
+  // Two processes that both claim to be this member could each cast its vote.
   const absent = change.voters.find((id) => recordOf.get(id)?.incarnation === "");
   if (absent !== undefined) return `member ${absent} has not started yet`;
 
   const incoming = [...change.voters].sort();
   const sameVoters = incoming.length === current.incoming.length && incoming.every((id, i) => id === current.incoming[i]);
   const outgoing = sameVoters ? [] : current.incoming;
-  // A voter that becomes a learner stays a voter while C_old counts.
+  // A voter that is being demoted remains a voter as long as C_old counts.
   const learnersNext = change.learners.filter((id) => outgoing.includes(id)).sort();
   const learners = change.learners.filter((id) => !outgoing.includes(id)).sort();
   for (const member of current.members) {
@@ -79,34 +77,31 @@ export function changeConfiguration(current: Configuration, change: Configuratio
   return next;
 }
 
-/**
- * A request to remove a member, to give it another role or address, or to let another one take its
- * place.
- */
+/** A request to remove or replace a member, or to change its role or address. */
 export type MemberChange =
   | { readonly what: "remove" | "promote" | "demote"; readonly id: MemberId }
-  /** A new learner, for the process that will join from `peerAddress`. */
+  /** Adds a learner for the process that will join from `peerAddress`. */
   | { readonly what: "add"; readonly id: MemberId; readonly peerAddress: string; readonly promotable: boolean }
-  /** A member whose data are wrong takes over those of the leader. The configuration stays. */
+  /** Replaces a diverged member's data with the leader's. The configuration does not change. */
   | { readonly what: "repair"; readonly id: MemberId }
-  /** The others reach the member at `peerAddress`. */
+  /** Changes the member's peer address to `peerAddress`. */
   | { readonly what: "update"; readonly id: MemberId; readonly peerAddress: string }
-  /** The learner `by` takes the place of the member `id`, which is removed in the same step. */
+  /** Replaces member `id` with the learner `by`, removing `id` in the same step. */
   | { readonly what: "replace"; readonly id: MemberId; readonly by: MemberId };
 
-/** A request that the leader judges: to change the members, or to raise the feature level. */
+/** A request for the leader to change the membership or raise the feature level. */
 export type ClusterChange = MemberChange | { readonly what: "finishUpgrade"; readonly featureLevel: number };
 
-/** New addresses of a member. A field that is left out stays as it is. */
+/** A member's new addresses. Omitted fields are left unchanged. */
 export interface AddressChange {
   readonly peerAddress?: string;
   readonly clientAddresses?: readonly string[];
 }
 
 /**
- * Returns the configuration with new addresses for one member, or a text that says why the change
- * is refused. Nothing else differs, so the change is safe no matter who asks for it and how old
- * their knowledge is: no quorum changes.
+ * Returns the configuration with one member's addresses updated, or a message explaining why the
+ * change is rejected. Because no quorum changes, this is safe regardless of who requests it and how
+ * stale their view is.
  */
 export function changeAddresses(current: Configuration, id: MemberId, change: AddressChange): Configuration | string {
   if (isJoint(current)) return "a change of membership is under way";
@@ -118,8 +113,8 @@ export function changeAddresses(current: Configuration, id: MemberId, change: Ad
 }
 
 /**
- * Returns the configuration with a higher feature level, or a text that says why the change is
- * refused. The caller has made sure that all members know the level.
+ * Returns the configuration with a higher feature level, or a message explaining why the change is
+ * rejected. The caller must have verified that all members support the level.
  */
 export function raiseFeatureLevel(current: Configuration, featureLevel: number): Configuration | string {
   if (isJoint(current)) return "a change of membership is under way";
@@ -142,16 +137,19 @@ interface NamedConfiguration {
 }
 
 /**
- * The configurations of a log: that of its base, then one for each configuration entry above the
- * base. The last one is in force.
+ * The configurations in a log: the base's, followed by one per configuration entry after the base.
+ * The last one is in effect.
  */
 export class ConfigurationHistory {
   /**
-   * Ascending by index and never empty. There are no more than the log has configuration entries,
-   * and one for the base.
+   * Ascending by index and never empty. Holds at most one item per configuration entry in the log,
+   * plus one for the base.
    */
   #held: NamedConfiguration[];
-  /** The configuration in force. It is a field, because a turn reads it about thirty times. Only this class sets it. */
+  /**
+   * The configuration in effect. A field rather than a getter because each iteration reads it about
+   * thirty times. Only this class may set it.
+   */
   latest: Configuration;
 
   constructor(base: NamedConfiguration) {
@@ -159,12 +157,12 @@ export class ConfigurationHistory {
     this.latest = base.configuration;
   }
 
-  /** The index of the configuration in force. */
+  /** The index of the configuration in effect. */
   get latestIndex(): number {
     return (this.#held[this.#held.length - 1] as NamedConfiguration).index;
   }
 
-  /** The configuration before the one in force, or undefined if it is no longer held. */
+  /** The configuration before the one in effect, or undefined if it has been discarded. */
   get previous(): Configuration | undefined {
     return this.#held[this.#held.length - 2]?.configuration;
   }
@@ -176,7 +174,7 @@ export class ConfigurationHistory {
   }
 
   /**
-   * Takes back the configurations at `from` and behind it. A server always uses the latest
+   * Rolls back the configurations at and after `from`. A server always uses the latest
    * configuration in its log (Raft 6).
    */
   truncate(from: number): void {
@@ -185,10 +183,7 @@ export class ConfigurationHistory {
     assert(this.latestIndex < from, "the base configuration is never truncated");
   }
 
-  /**
-   * Returns the configuration that was in force at an index. For an index before the oldest known
-   * one, it returns the oldest.
-   */
+  /** Returns the configuration in effect at an index, or the oldest known one if the index precedes it. */
   at(index: number): Configuration {
     for (let i = this.#held.length - 1; i > 0; i--) {
       const held = this.#held[i] as NamedConfiguration;
@@ -197,7 +192,7 @@ export class ConfigurationHistory {
     return (this.#held[0] as NamedConfiguration).configuration;
   }
 
-  /** Forgets the configurations that no index at or behind `through` needs. */
+  /** Discards the configurations that no index at or after `through` needs. */
   discard(through: number): void {
     let first = 0;
     while (first + 1 < this.#held.length && (this.#held[first + 1] as NamedConfiguration).index <= through) first++;

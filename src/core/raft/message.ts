@@ -1,8 +1,9 @@
 /**
- * The messages of consensus between members. Links may lose, delay, repeat and reorder them.
+ * The Raft messages exchanged between members. The network may drop, delay, duplicate and reorder
+ * them.
  *
- * InstallSnapshot only offers a snapshot. The bytes of the snapshot travel on a connection of
- * their own and are not part of this union.
+ * InstallSnapshot only offers a snapshot. The snapshot data is sent over a separate connection and
+ * is not part of this union.
  */
 import type { Configuration, MemberId } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
@@ -18,8 +19,8 @@ interface Envelope {
 }
 
 /**
- * Asks for a vote (Raft 5.2, 5.4.1). With `preVote` it only asks whether the vote would be
- * granted, and changes nothing at the receiver (thesis 9.6).
+ * Requests a vote (Raft 5.2, 5.4.1). With `preVote`, it only checks whether the vote would be
+ * granted and changes no state at the receiver (thesis 9.6).
  */
 export interface RequestVote extends Envelope {
   readonly kind: "RequestVote";
@@ -27,13 +28,13 @@ export interface RequestVote extends Envelope {
   readonly lastLogIndex: number;
   readonly lastLogTerm: number;
   /**
-   * It is true if the leader itself asked for this election (thesis 3.10). The receiver then votes
-   * although it has heard from a leader.
+   * Whether the leader itself requested this election (thesis 3.10). If so, the receiver votes even
+   * though it has recently heard from a leader.
    */
   readonly transfer: boolean;
 }
 
-/** Answers a request for a vote. A granted pre-vote carries the term that was asked about. */
+/** The response to RequestVote. A granted pre-vote carries the term from the request. */
 export interface RequestVoteReply extends Envelope {
   readonly kind: "RequestVoteReply";
   readonly preVote: boolean;
@@ -41,8 +42,8 @@ export interface RequestVoteReply extends Envelope {
 }
 
 /**
- * Carries entries to a follower (Raft 5.3). `entries` begin directly behind prevLogIndex and have
- * no gap.
+ * Replicates entries to a follower (Raft 5.3). `entries` are contiguous and start right after
+ * prevLogIndex.
  */
 export interface AppendEntries extends Envelope {
   readonly kind: "AppendEntries";
@@ -52,94 +53,90 @@ export interface AppendEntries extends Envelope {
   readonly entries: readonly Entry[];
 }
 
-/** Answers an append. A success is sent only when the entries are on the follower's disk. */
+/** The response to AppendEntries. Success is sent only after the follower has persisted the entries. */
 export interface AppendEntriesReply extends Envelope {
   readonly kind: "AppendEntriesReply";
   readonly success: boolean;
   /**
-   * On success: the follower's log agrees with the leader's up to this index and has it on disk.
-   * On refusal: the prevLogIndex that was refused.
+   * On success, the index through which the follower's log is persisted and matches the leader's.
+   * On rejection, the rejected prevLogIndex.
    */
   readonly index: number;
   /**
-   * On refusal: where the leader should look next (Raft 5.3, the optimization with conflicting
-   * terms), and the follower's term at that index. On success both are 0.
+   * On rejection, where the leader should probe next (the conflicting-term optimization of Raft
+   * 5.3) and the follower's term at that index. Both are 0 on success.
    */
   readonly conflictIndex: number;
   readonly conflictTerm: number;
 }
 
 /**
- * Confirms leadership and tells a follower what is committed. `commitIndex` is at most the
- * follower's matchIndex, because a heartbeat can overtake the appends that the follower has yet to
- * receive.
+ * Asserts leadership and propagates the commit index. `commitIndex` is capped at the follower's
+ * matchIndex, because a heartbeat can overtake appends that are still in flight.
  */
 export interface Heartbeat extends Envelope {
   readonly kind: "Heartbeat";
   readonly commitIndex: number;
-  /** All that the leader knows to be committed. The receiver may lack much of it. */
+  /** The leader's full commit index, which may be far ahead of the receiver's log. */
   readonly leaderCommitIndex: number;
   /**
-   * The number of the leader's round, from 1. The reply confirms that the sender still led when it
-   * sent the round. Round 0 means that no reply is wanted.
+   * The leader's round number, starting at 1. The reply confirms that the sender was still leader
+   * when it sent the round. Round 0 requests no reply.
    */
   readonly round: number;
   /**
-   * The leader's reading of the lease clock, as a whole number. A member that has received it
-   * lately continues the clock without a loss if it becomes leader.
+   * The leader's lease clock reading, as an integer. A member that received it recently can
+   * continue the clock without losing time if it becomes leader.
    */
   readonly clockMs: number;
 }
 
-/** Confirms a round of heartbeats. To a leader of the past, it also shows the later term. */
+/** Acknowledges a heartbeat round. It also informs a stale leader of the newer term. */
 export interface HeartbeatReply extends Envelope {
   readonly kind: "HeartbeatReply";
   readonly round: number;
 }
 
-/** Asks the leader for a read index, on behalf of a follower (thesis 6.4). */
+/** A follower's request to the leader for a read index (thesis 6.4). */
 export interface ReadIndex extends Envelope {
   readonly kind: "ReadIndex";
   readonly requestId: number;
 }
 
-/** Answers a ReadIndex with the same `requestId`. */
+/** The response to the ReadIndex with the same `requestId`. */
 export interface ReadIndexReply extends Envelope {
   readonly kind: "ReadIndexReply";
   readonly requestId: number;
   readonly index: number;
 }
 
-/** Tells a member to campaign at once (thesis 3.10). */
+/** Instructs a member to campaign immediately (thesis 3.10). */
 export interface TimeoutNow extends Envelope {
   readonly kind: "TimeoutNow";
 }
 
-/** Describes what a snapshot stands for: the log up to its last included entry. */
+/** The metadata of a snapshot, which replaces the log through its last included entry. */
 export interface SnapshotMeta {
   readonly lastIncludedIndex: number;
   readonly lastIncludedTerm: number;
-  /**
-   * The configuration in force at lastIncludedIndex, which may be joint. It need not be the latest
-   * one.
-   */
+  /** The configuration in effect at lastIncludedIndex. It may be joint and need not be the latest. */
   readonly configuration: Configuration;
-  /** The lease clock in the entry at lastIncludedIndex. */
+  /** The lease clock reading of the entry at lastIncludedIndex. */
   readonly clockMs: number;
   /**
-   * Present only if the member that stored the snapshot was leader at that time. It stays on that
-   * member's disk and is never sent.
+   * Present only if the member was leader when it stored the snapshot. Local to that member's disk
+   * and never sent.
    */
   readonly clockMark?: ClockMark | undefined;
 }
 
-/** Offers a snapshot to a follower (Raft 7). The bytes follow on their own connection. */
+/** Offers a snapshot to a follower (Raft 7). The data follows on a separate connection. */
 export interface InstallSnapshot extends Envelope {
   readonly kind: "InstallSnapshot";
   readonly snapshot: SnapshotMeta;
 }
 
-/** All messages of consensus. `kind` tells them apart. */
+/** The union of all Raft messages, tagged by `kind`. */
 export type Message =
   | RequestVote
   | RequestVoteReply
@@ -152,7 +149,7 @@ export type Message =
   | TimeoutNow
   | InstallSnapshot;
 
-/** Completes a description that was read as JSON. Version 0.1 has left out its feature level, 1. */
+/** Fills in the feature level of metadata parsed from JSON. Version 0.1 omitted its level, which is 1. */
 export function withFeatureLevel(meta: SnapshotMeta): SnapshotMeta {
   const { featureLevel = 1 } = meta.configuration as Partial<Configuration>;
   return { ...meta, configuration: { ...meta.configuration, featureLevel } };

@@ -1,13 +1,10 @@
-/**
- * Defines the options of a Raft object: the id of the member, what the disk remembers, the timing
- * and the bounds.
- */
+/** The options for a Raft instance: member ID, recovered state, timing and limits. */
 import { assert } from "../assert.ts";
 import type { MemberId } from "./configuration.ts";
 import type { ClockMark } from "./lease-clock.ts";
 import type { RecoveredLog } from "./ready.ts";
 
-/** The times of a member, in milliseconds. */
+/** Timing parameters, in milliseconds. */
 export interface RaftTiming {
   /**
    * The election timeout T. A follower campaigns after T to 2T without a leader. A leader steps
@@ -16,42 +13,36 @@ export interface RaftTiming {
   readonly electionTimeoutMs: number;
   readonly heartbeatMs: number;
   /**
-   * How much the clocks of two members may diverge within one electionTimeoutMs. The default is a
-   * tenth of it, but at least 50.
+   * Maximum clock drift between two members within one electionTimeoutMs. Defaults to a tenth of
+   * that, but at least 50.
    */
   readonly leaseDriftMs?: number;
   /**
-   * A member that the quorum does not need gets an append at most once in this time (replication.ts).
-   * The default is 0: all members get each entry at once.
+   * Minimum interval between appends to a member that is not needed for the quorum
+   * (replication.ts). Defaults to 0, which sends every entry to all members immediately.
    */
   readonly batchDelayMs?: number;
 }
 
-/** The bounds on memory and on messages under way. */
+/** Limits on memory and on in-flight messages. */
 export interface RaftLimits {
   /**
-   * Entries that are persisted and applied leave memory while the log takes more than this.
-   * Default: 64 MiB.
+   * Persisted and applied entries are evicted from memory while the log exceeds this size. Default:
+   * 64 MiB.
    */
   readonly entriesInMemoryBytesMax: number;
-  /**
-   * The bounds on appends that a follower has not acknowledged yet, in messages and in bytes.
-   * Defaults: 256 and 8 MiB.
-   */
+  /** Limits on a follower's unacknowledged appends, in messages and in bytes. Defaults: 256 and 8 MiB. */
   readonly inflightMessagesMax: number;
   readonly inflightBytesMax: number;
-  /**
-   * The bound on the entries of one append. A single larger entry is still sent. Default: 1 MiB.
-   */
+  /** Limit on the size of the entries in one append. A single larger entry is still sent. Default: 1 MiB. */
   readonly appendBytesMax: number;
   /**
-   * The bound on the leader's entries that are not committed yet, or not on its own disk yet.
-   * Above it, proposals are refused. Default: 64 MiB.
+   * Limit on the size of the leader's entries that are not yet committed or not yet persisted
+   * locally. Above it, proposals are rejected. Default: 64 MiB.
    */
   readonly uncommittedBytesMax: number;
 }
 
-/** The options of a Raft object. */
 export interface RaftOptions {
   readonly id: MemberId;
   readonly recovered: RecoveredLog;
@@ -62,16 +53,13 @@ export interface RaftOptions {
   /** The monotonic time at construction, in milliseconds. */
   readonly now: number;
   /**
-   * The name of the origin that `now` counts from (lease-clock.ts). If it is absent, another
-   * process cannot compare its clock with this one.
+   * The name of the origin that `now` counts from (lease-clock.ts). Without it, another process
+   * cannot compare its clock with this one.
    */
   readonly clockOrigin?: string | undefined;
-  /**
-   * Holds what is known of the lease clock in the last term of the recovered log. It is of use
-   * with `wallNow`.
-   */
+  /** The clock mark for the last term of the recovered log. Useful only together with `wallNow`. */
   readonly clockMark?: ClockMark | undefined;
-  /** The time of the wall clock at construction, in milliseconds. */
+  /** The wall-clock time at construction, in milliseconds. */
   readonly wallNow?: number | undefined;
 }
 
@@ -83,21 +71,21 @@ const DEFAULT_LIMITS: RaftLimits = {
   uncommittedBytesMax: 64 << 20,
 };
 
-/** The bound on reads that wait at one member: its own and those of other members. */
+/** Maximum number of pending reads at one member, including those forwarded by peers. */
 export const PENDING_READS_MAX = 65_536;
 /**
- * How long a commit may wait before a follower is told of it. An append that leaves in the
- * meantime tells the follower at no cost.
+ * How long the leader may delay notifying a follower of a commit, so that the notification can
+ * piggyback on an append.
  */
 export const COMMIT_DELAY_MS = 2;
 /**
- * If the wall clock and the monotonic clock have moved apart by more than this since the last
+ * If the wall clock and the monotonic clock have drifted apart by more than this since the last
  * comparison, the machine was suspended.
  */
 export const SUSPENSION_MS = 50;
 /**
- * The highest term that is accepted. No cluster holds this many elections, so a higher term is
- * garbage. The bound keeps every term that is counted up from a valid one a safe integer.
+ * The highest valid term. No cluster holds this many elections, so a higher term is garbage. The
+ * limit ensures that incrementing a valid term always yields a safe integer.
  */
 export const TERM_MAX: number = 2 ** 52;
 
@@ -113,7 +101,7 @@ export function resolveTiming(timing: RaftTiming): Required<RaftTiming> {
   return { electionTimeoutMs, heartbeatMs, leaseDriftMs, batchDelayMs };
 }
 
-/** Fills in the defaults. Each bound must allow at least one message or byte. */
+/** Fills in the defaults. Each limit must allow at least one message or byte. */
 export function resolveRaftLimits(limits: Partial<RaftLimits> = {}): RaftLimits {
   const resolved = { ...DEFAULT_LIMITS, ...limits };
   assert(resolved.inflightMessagesMax >= 1 && resolved.inflightBytesMax >= 1, "the bounds allow at least one message in flight");

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Inflight, Progress } from "./progress.ts";
 
-test("the ring is full at its bound in messages or in bytes, and frees what is acknowledged", () => {
+test("the ring is full at its message or byte limit, and frees what is acknowledged", () => {
   const inflight = new Inflight({ messagesMax: 3, bytesMax: 100 });
   for (let round = 0; round < 5; round++) {
     inflight.add(10 * round + 1, 10);
@@ -19,7 +19,7 @@ test("the ring is full at its bound in messages or in bytes, and frees what is a
   assert.equal(inflight.full, true, "one message may be larger than the bound");
 });
 
-test("a probe never begins below the index that is known to match", () => {
+test("a probe never starts below the match index", () => {
   const inflight = new Inflight({ messagesMax: 3, bytesMax: 100 });
   const progress = new Progress({ id: "a", nextIndex: 9, now: 0, inflight });
   progress.matchIndex = 5;

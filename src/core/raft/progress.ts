@@ -1,25 +1,24 @@
 /**
- * Tracks what the leader knows of one other member's log (Raft 5.3), and which messages to that
- * member are under way.
+ * The leader's view of one peer's log (Raft 5.3) and of the messages in flight to it.
  *
- *   probe      one message at a time, until the place where the logs agree is found
- *   replicate  appends are pipelined: nextIndex runs ahead of matchIndex, within two bounds
- *   snapshot   no appends are sent until the snapshot was sent
+ *   probe      one message at a time, until the point where the logs match is found
+ *   replicate  appends are pipelined: nextIndex runs ahead of matchIndex, within two limits
+ *   snapshot   no appends until the snapshot has been sent
  *
  *   0 <= matchIndex < nextIndex <= the leader's lastIndex + 1
  */
 import type { MemberId } from "./configuration.ts";
 
-/** How the leader sends to a member; see above. */
+/** The leader's replication mode for a member. See above. */
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
-/** One element of what Raft.progress() returns, for status and tests. */
+/** One element of the result of Raft.progress(), for status reports and tests. */
 export interface MemberProgress {
   readonly id: MemberId;
   readonly matchIndex: number;
   readonly nextIndex: number;
   readonly state: ProgressState;
-  /** It is true if the leader has heard from the member within the last election timeout. */
+  /** Whether the leader has heard from the member within the last election timeout. */
   readonly active: boolean;
 }
 
@@ -30,8 +29,8 @@ export class Progress {
   matchIndex = 0;
   nextIndex: number;
   /**
-   * In state "probe": a message is under way, or the last attempt failed. Nothing more is sent
-   * before the answer or the next heartbeat.
+   * In state "probe", set while a message is in flight or after a failed attempt. Nothing more is
+   * sent until the response or the next heartbeat.
    */
   paused = false;
   /**
@@ -40,32 +39,30 @@ export class Progress {
    */
   heardAt: number;
   roundConfirmed = 0;
-  /** The highest commit index that this member was told. */
+  /** The highest commit index sent to this member. */
   commitIndexSent = 0;
   /**
-   * The time at which the member is told of a newer commit index, unless an append does so before.
-   * It is Infinity if there is nothing to tell.
+   * When to send the member a newer commit index, unless an append carries it first. Infinity if
+   * there is nothing to send.
    */
   commitDue: number = Number.POSITIVE_INFINITY;
-  /**
-   * The member waits to hear that this index is committed, because one of its own callers does.
-   */
+  /** The index whose commit the member is waiting for on behalf of one of its own callers. */
   commitAwaited = 0;
   /** The time at which the member was last sent entries. */
   entriesSentAt: number = Number.NEGATIVE_INFINITY;
-  /** It is true if those entries followed a pause. Then no further append is expected soon. */
+  /** Whether those entries followed an idle period, in which case no further append is expected soon. */
   isAfterPause = false;
-  /** The time at which the member gets the entries that were held back for it, or Infinity. */
+  /** When to send the entries that were held back for this member, or Infinity. */
   entriesDue: number = Number.POSITIVE_INFINITY;
   /** Until this time no entries are held back, because the member has callers of its own. */
   hurriedUntil: number = Number.NEGATIVE_INFINITY;
-  /** The time at which matchIndex last grew or replication began. */
+  /** When matchIndex last advanced or replication started. */
   advancedAt: number;
-  /** The nextIndex of the entries that were asked from the disk, or 0 if none were. */
+  /** The nextIndex of the pending log read from disk, or 0 if there is none. */
   logReadFrom = 0;
   /**
-   * It is true while a snapshot is on its way, whatever `state` says. No second snapshot is sent
-   * until the caller has reported how the first one ended.
+   * Whether a snapshot is in flight, regardless of `state`. No second snapshot is sent until the
+   * caller reports the outcome of the first.
    */
   snapshotUnderWay = false;
   readonly inflight: Inflight;
@@ -102,10 +99,7 @@ export class Progress {
   }
 }
 
-/**
- * The appends that are under way and not acknowledged: a ring of their last indexes and their
- * sizes.
- */
+/** Unacknowledged appends, as a ring buffer of their last indexes and sizes. */
 export class Inflight {
   readonly #bytesMax: number;
   readonly #lastIndexes: Float64Array;
@@ -129,8 +123,8 @@ export class Inflight {
   }
 
   /**
-   * Tells whether no further append may be sent. The last message may exceed the bound in bytes,
-   * because an entry larger than the bound could otherwise never be sent.
+   * Whether the window is full. The last message may exceed the byte limit, since an entry larger
+   * than the limit could otherwise never be sent.
    */
   get full(): boolean {
     return this.#messages >= this.#lastIndexes.length || this.#bytes >= this.#bytesMax;
@@ -144,7 +138,7 @@ export class Inflight {
     this.#bytes += bytes;
   }
 
-  /** Notes that everything up to this index has arrived. */
+  /** Frees the appends acknowledged through this index. */
   acknowledge(index: number): void {
     while (this.#messages > 0 && (this.#lastIndexes[this.#first] as number) <= index) {
       this.#bytes -= this.#sizes[this.#first] as number;

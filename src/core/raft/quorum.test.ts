@@ -5,7 +5,7 @@ import type { Configuration, MemberId } from "./configuration.ts";
 import { agreedValue, isSoleVoter, isTransferTarget, isVoter, tally, voters } from "./quorum.ts";
 import { configurationOfLetters, idOf } from "./test/cluster.ts";
 
-/** Returns all subsets, beginning with the empty one. */
+/** Returns all subsets, starting with the empty set. */
 function subsets<T>(items: readonly T[]): readonly (readonly T[])[] {
   return items.reduce<(readonly T[])[]>((all, item) => [...all, ...all.map((subset) => [...subset, item])], [[]]);
 }
@@ -25,7 +25,7 @@ function valueOf(values: readonly number[]): (id: MemberId) => number {
   return (id) => values[Number.parseInt(id, 16) - 10] ?? 0;
 }
 
-test("the agreed value is the largest that some quorum has reached, as trying every subset shows", () => {
+test("the agreed value is the largest that any quorum has reached, by exhaustive search", () => {
   const property = fc.property(configurations, numbers, (configuration, values) => {
     let best = Number.NEGATIVE_INFINITY;
     for (const members of subsets(voters(configuration))) {
@@ -36,7 +36,7 @@ test("the agreed value is the largest that some quorum has reached, as trying ev
   fc.assert(property, { numRuns: 300 });
 });
 
-test("an election is won when a quorum has granted its votes, and lost when no quorum can any more", () => {
+test("an election is won once a quorum grants its votes, and lost once no quorum can", () => {
   const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 7, maxLength: 7 });
   const property = fc.property(configurations, votes, (configuration, answers) => {
     const voteOf = (id: MemberId): boolean | undefined => answers[Number.parseInt(id, 16) - 10];
@@ -54,7 +54,7 @@ test("an election is won when a quorum has granted its votes, and lost when no q
   fc.assert(property, { numRuns: 500 });
 });
 
-test("any two quorums of a configuration share a member", () => {
+test("any two quorums of a configuration intersect", () => {
   const property = fc.property(configurations, (configuration) => {
     const quorums = subsets(voters(configuration)).filter((members) => isQuorum(configuration, members));
     for (const one of quorums) for (const other of quorums) assert.ok(one.some((id) => other.includes(id)));
@@ -74,7 +74,7 @@ test("without voters, no value is agreed and no election is won", () => {
   );
 });
 
-test("the votes of learners and strangers do not count", () => {
+test("votes from learners and non-members do not count", () => {
   const configuration = configurationOfLetters({ voters: "AB", outgoing: "BC", learners: "D", learnersNext: "C" });
   assert.deepEqual(
     ["A", "B", "C", "D", "E"].map((letter) => isVoter(configuration, idOf(letter))),

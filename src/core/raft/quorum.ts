@@ -1,18 +1,18 @@
 /**
- * Quorums. Every question about a majority is answered here: for elections, pre-votes, commitment,
- * read rounds, leader leases, check-quorum and the targets of a transfer (Raft 5.2, 5.3, 6).
+ * Quorum arithmetic for elections, pre-votes, commitment, read rounds, leader leases, check-quorum
+ * and transfer targets (Raft 5.2, 5.3, 6).
  *
- * While a configuration is joint, each answer needs a majority of `incoming` and a majority of
- * `outgoing`. The functions keep no state. Their callers say what is counted.
+ * In a joint configuration, a quorum needs majorities of both `incoming` and `outgoing`. The
+ * functions are stateless, and callers supply the values to count.
  */
 import type { Configuration, MemberId } from "./configuration.ts";
 
-/** How an election stands. "open" means that the missing votes decide it. */
+/** The state of an election. "open" means that it depends on the outstanding votes. */
 export type Tally = "won" | "lost" | "open";
 
 /**
- * Returns the largest value that a quorum has reached: a majority of each half has at least this
- * value. The result is -Infinity if nobody votes. Members that are in neither half do not count,
+ * Returns the largest value that a quorum has reached, that is, a majority of each half has at
+ * least this value. Returns -Infinity if there are no voters. Members in neither half are ignored,
  * whatever `valueOf` returns for them.
  */
 export function agreedValue(configuration: Configuration, valueOf: (id: MemberId) => number): number {
@@ -21,9 +21,7 @@ export function agreedValue(configuration: Configuration, valueOf: (id: MemberId
   return Math.min(incoming, agreedInHalf(configuration.outgoing, valueOf));
 }
 
-/**
- * Tells how an election stands. `voteOf` returns undefined for a voter that has not answered yet.
- */
+/** Tallies an election. `voteOf` returns undefined for a voter that has not responded yet. */
 export function tally(
   configuration: Pick<Configuration, "incoming" | "outgoing">,
   voteOf: (id: MemberId) => boolean | undefined,
@@ -34,34 +32,34 @@ export function tally(
   return incoming === "won" && outgoing === "won" ? "won" : "open";
 }
 
-/** Tells whether the member votes, in either half of the configuration. */
+/** Returns whether the member is a voter in either half of the configuration. */
 export function isVoter(configuration: Configuration, id: MemberId): boolean {
   return configuration.incoming.includes(id) || configuration.outgoing.includes(id);
 }
 
-/** Tells whether the member alone is a quorum. */
+/** Returns whether the member forms a quorum on its own. */
 export function isSoleVoter(configuration: Configuration, id: MemberId): boolean {
   const { incoming, outgoing } = configuration;
   return incoming.length === 1 && incoming[0] === id && (outgoing.length === 0 || (outgoing.length === 1 && outgoing[0] === id));
 }
 
 /**
- * Tells whether leadership may be handed to the member. It must be a voter that remains one when a
- * joint configuration has ended.
+ * Returns whether leadership may be transferred to the member. It must be a voter and remain one
+ * after any joint configuration ends.
  */
 export function isTransferTarget(configuration: Configuration, id: MemberId): boolean {
   return configuration.incoming.includes(id);
 }
 
-/** Returns the voters of both halves, each once. */
+/** Returns the voters of both halves, without duplicates. */
 export function voters(configuration: Configuration): readonly MemberId[] {
   if (configuration.outgoing.length === 0) return configuration.incoming;
   return [...new Set([...configuration.incoming, ...configuration.outgoing])].sort();
 }
 
 /**
- * The values of one half in descending order. agreedInHalf() uses this array again for each call,
- * so that it allocates nothing. The array is as long as the largest half so far.
+ * Scratch space in which agreedInHalf() sorts one half's values in descending order without
+ * allocating. It grows to the largest half seen so far.
  */
 const ranked: number[] = [];
 

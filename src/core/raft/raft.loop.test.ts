@@ -1,4 +1,4 @@
-/** Runs the loop that README.md shows, with three members in memory. */
+/** Runs the loop shown in README.md with three in-memory members. */
 import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -101,7 +101,7 @@ class Member {
 
 const LETTERS = "ABC";
 
-/** Members that share a clock and a network that delivers every message in the next turn. */
+/** Starts members that share a clock and a network that delivers every message in the next iteration. */
 function startCluster(): { readonly members: readonly Member[]; readonly applied: readonly string[][]; run(ms: number): void } {
   let now = 0;
   const members: Member[] = [];
@@ -150,7 +150,7 @@ function startCluster(): { readonly members: readonly Member[]; readonly applied
   return { members, applied, run };
 }
 
-test("three members that run the loop elect a leader, apply the same commands and answer a read", () => {
+test("three members running the loop elect a leader, apply the same commands and serve a read", () => {
   const { members, applied, run } = startCluster();
   run(3_000);
   const leaders = members.filter(({ raft }) => raft.role === "leader");

@@ -1,7 +1,7 @@
 /**
- * Checks that the random schedules and the stories find bugs. Each canary is the shipped code with
- * one rule removed. Its story, or one of a stated number of schedules, must reject it. The
- * compiled modules are copied, changed by one replacement, and loaded from the copy.
+ * Checks that the random schedules and scripted scenarios find bugs. Each mutant is the shipped
+ * code with one rule removed, and must be detected by its scenario or within a fixed number of
+ * schedules. Mutants are loaded from a copy of the compiled modules with one replacement applied.
  */
 import assert from "node:assert/strict";
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -22,7 +22,7 @@ interface Canary {
   readonly by: string;
   /** Removes a second safeguard that would mask the bug. */
   readonly also?: Pick<Canary, "file" | "replace" | "by">;
-  /** A story that finds the bug, where random schedules would take long. */
+  /** A scenario that finds the bug, for cases where random schedules would be slow to. */
   readonly story?: stories.Story;
 }
 
@@ -172,7 +172,7 @@ const CANARIES: readonly Canary[] = [
 const directory: string = mkdtempSync(join(tmpdir(), "raft-canary-"));
 after(() => rmSync(directory, { recursive: true, force: true }));
 
-/** Copies the shipped modules, makes the replacement and loads the result. */
+/** Copies the shipped modules, applies the replacement and loads the result. */
 async function plant(canary: Canary, name: string): Promise<typeof Raft> {
   const core = join(directory, name);
   const source = fileURLToPath(new URL("..", import.meta.url));

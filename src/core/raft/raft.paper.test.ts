@@ -1,7 +1,4 @@
-/**
- * Tests the claims of the Raft paper, sections 5 to 8, one test for each claim. The thesis is
- * cited where the paper says nothing.
- */
+/** One test for each claim in §5 to §8 of the Raft paper. The thesis is cited where the paper is silent. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Configuration } from "./configuration.ts";
@@ -20,10 +17,7 @@ function three(): TestCluster {
   return cluster;
 }
 
-/**
- * Makes one member without the others. Its messages stay in the cluster's list, where the test
- * takes them.
- */
+/** Creates a member without its peers. Its messages stay in the cluster's queue for the test to inspect. */
 function alone(
   terms: readonly number[] = [],
   vote: { readonly term: number; readonly votedFor?: string } = { term: terms.at(-1) ?? 0 },
@@ -96,7 +90,7 @@ function texts(member: TestMember): readonly string[] {
 
 const involving = (letter: string) => (message: Message) => message.from === idOf(letter) || message.to === idOf(letter);
 
-test("5.1: a member that hears of a later term updates its own and becomes follower", () => {
+test("5.1: a member that sees a later term adopts it and becomes a follower", () => {
   const cluster = three();
   const a = cluster.elect("A");
   a.step({ kind: "HeartbeatReply", from: idOf("B"), to: a.id, term: 9, round: 0 });
@@ -104,7 +98,7 @@ test("5.1: a member that hears of a later term updates its own and becomes follo
   assert.equal(a.raft.term, 9);
 });
 
-test("5.1: a request with a stale term is rejected, and the answer carries the current term", () => {
+test("5.1: a request with a stale term is rejected, and the reply carries the current term", () => {
   const member = alone([1], { term: 5 });
   for (const message of [
     appendEntries("B", 4, { index: 1, term: 1 }, [4]),
@@ -128,7 +122,7 @@ test("5.1: a request with a stale term is rejected, and the answer carries the c
   assert.equal(member.raft.lastIndex, 1);
 });
 
-test("5.2: members begin as followers, and remain so while they hear from a leader", () => {
+test("5.2: members start as followers and remain so while they hear from a leader", () => {
   const cluster = three();
   for (const { raft } of cluster.members.values()) assert.equal(raft.role, "follower");
   const a = cluster.elect("A");
@@ -140,7 +134,7 @@ test("5.2: members begin as followers, and remain so while they hear from a lead
   assert.equal(cluster.member("B").raft.leader, a.id);
 });
 
-test("5.2: a follower that hears nothing campaigns after T to 2T, drawn at random", () => {
+test("5.2: a follower that hears nothing campaigns after a random timeout between T and 2T", () => {
   for (const [draw, timeout] of [
     [0, T],
     [2 ** 31, 1.5 * T],
@@ -155,7 +149,7 @@ test("5.2: a follower that hears nothing campaigns after T to 2T, drawn at rando
   }
 });
 
-test("5.2: a candidate increments its term, votes for itself and asks all others in parallel", () => {
+test("5.2: a candidate increments its term, votes for itself and requests votes in parallel", () => {
   const cluster = three();
   for (const member of cluster.members.values()) member.now += T;
   const a = cluster.member("A");
@@ -165,7 +159,7 @@ test("5.2: a candidate increments its term, votes for itself and asks all others
   assert.deepEqual(a.disk.vote, { term: 1, votedFor: a.id });
 });
 
-test("5.2: a candidate wins with a majority of the voters, and not with less", () => {
+test("5.2: a candidate wins only with a majority of the voters", () => {
   const cluster = new TestCluster({ letters: "ABCDE" });
   for (const member of cluster.members.values()) member.now += T;
   const a = cluster.member("A");
@@ -181,7 +175,7 @@ test("5.2: a candidate wins with a majority of the voters, and not with less", (
   assert.equal(a.raft.role, "leader");
 });
 
-test("5.2: a member votes for at most one candidate in a term, first come first served", () => {
+test("5.2: a member votes for at most one candidate per term, first come, first served", () => {
   const member = alone();
   assert.equal((replyTo(member, requestVote("B", 1, { index: 0, term: 0 })) as RequestVoteReply).granted, true);
   assert.equal((replyTo(member, requestVote("C", 1, { index: 0, term: 0 })) as RequestVoteReply).granted, false);
@@ -192,7 +186,7 @@ test("5.2: a member votes for at most one candidate in a term, first come first 
   );
 });
 
-test("5.2: a vote that was given is not forgotten by a crash", () => stories.voteOutlivesCrash());
+test("5.2: a granted vote survives a crash", () => stories.voteOutlivesCrash());
 
 test("5.2: a candidate that hears from a leader of its term follows it", () => {
   const cluster = three();
@@ -223,7 +217,7 @@ test("5.2: a split vote ends with a new election in a new term", () => {
   const [a, b] = [cluster.member("A"), cluster.member("B")];
   a.advance(T);
   b.advance(1.2 * T);
-  // Only two requests for votes arrive: A's at C, and B's at D.
+  // Only two vote requests arrive: A's at C and B's at D.
   const split = (message: Message): boolean => {
     if (message.kind !== "RequestVote" || message.preVote) return false;
     const ends = letterOf(message.from) + letterOf(message.to);
@@ -237,14 +231,14 @@ test("5.2: a split vote ends with a new election in a new term", () => {
   assert.equal(a.raft.term, 2);
 });
 
-test("5.2: a new leader tells everyone at once", () => {
+test("5.2: a new leader announces itself immediately", () => {
   const cluster = three();
   cluster.elect("A");
   assert.equal(cluster.member("B").raft.leader, idOf("A"));
   assert.equal(cluster.member("C").raft.leader, idOf("A"));
 });
 
-test("5.2: a sole voter campaigns at once, and leads once its own vote is on disk", () => stories.ownVoteOnDisk());
+test("5.2: a sole voter campaigns immediately and becomes leader once its vote is on disk", () => stories.ownVoteOnDisk());
 
 test("5.3: an entry is committed once a majority has it on disk, and the followers learn of it", () => {
   const cluster = three();
@@ -255,14 +249,13 @@ test("5.3: an entry is committed once a majority has it on disk, and the followe
   assert.equal(a.raft.commitIndex, before);
   cluster.settle();
   assert.equal(a.raft.commitIndex, entry.index);
-  // No append follows that would tell the followers, so the leader sends them the commit index a
-  // little later.
+  // No later append carries the commit index, so the leader sends it after a short delay.
   cluster.advance(COMMIT_DELAY_MS);
   cluster.settle();
   for (const { raft } of cluster.members.values()) assert.equal(raft.commitIndex, entry.index);
 });
 
-test("5.3: a follower that waits for a commit learns of it at once", () => {
+test("5.3: a follower that awaits a commit learns of it immediately", () => {
   const cluster = three();
   const a = cluster.elect("A");
   const b = cluster.member("B");
@@ -273,7 +266,7 @@ test("5.3: a follower that waits for a commit learns of it at once", () => {
   assert.ok(cluster.member("C").raft.commitIndex < entry!.index);
 });
 
-test("5.3: a majority may exclude the leader's own disk", () => {
+test("5.3: a majority need not include the leader's own disk", () => {
   const cluster = three();
   const a = cluster.elect("A");
   const entry = a.propose("x");
@@ -296,7 +289,7 @@ test("5.3: a sole voter commits only entries that are on its own disk", () => {
   assert.equal(a.raft.commitIndex, entry?.index);
 });
 
-test("5.3: the leader tries for ever to reach a follower that is slow or down", () => {
+test("5.3: the leader retries indefinitely to reach a follower that is slow or down", () => {
   const cluster = three();
   const a = cluster.elect("A");
   cluster.member("C").crash();
@@ -311,7 +304,7 @@ test("5.3: the leader tries for ever to reach a follower that is slow or down", 
   assert.deepEqual(texts(cluster.member("C")), texts(a));
 });
 
-test("5.3: a follower refuses entries whose predecessor it does not hold", () => {
+test("5.3: a follower rejects entries whose predecessor it lacks", () => {
   const member = alone([1, 1], { term: 2 });
   const gap = replyTo(member, appendEntries("B", 2, { index: 5, term: 2 }, [2])) as AppendEntriesReply;
   assert.deepEqual([gap.success, gap.index, gap.conflictIndex, gap.conflictTerm], [false, 5, 2, 1]);
@@ -320,14 +313,14 @@ test("5.3: a follower refuses entries whose predecessor it does not hold", () =>
   assert.deepEqual(termsOf(member), [1, 1]);
 });
 
-test("5.3: entries that conflict with the leader's are replaced, with everything behind them", () => {
+test("5.3: a conflicting entry and all that follow it are replaced", () => {
   const member = alone([1, 2, 2, 2], { term: 2 });
   const reply = replyTo(member, appendEntries("B", 3, { index: 1, term: 1 }, [3])) as AppendEntriesReply;
   assert.deepEqual([reply.success, reply.index], [true, 2]);
   assert.deepEqual(termsOf(member), [1, 3]);
 });
 
-test("5.3: an append that is repeated or delayed removes nothing", () => stories.acknowledgesWhatIsCovered());
+test("5.3: a duplicate or delayed append removes nothing", () => stories.acknowledgesWhatIsCovered());
 
 test("5.3: no append can change a committed entry", () => {
   const member = alone([1, 1, 1], { term: 1 });
@@ -338,7 +331,7 @@ test("5.3: no append can change a committed entry", () => {
   assert.deepEqual([reply.success, reply.index], [true, 3]);
 });
 
-test("5.3: an acknowledgement leaves only when the disk has the entries", () => {
+test("5.3: an acknowledgment is sent only once the entries are on disk", () => {
   const member = alone();
   sent(member);
   member.step(appendEntries("B", 1, { index: 0, term: 0 }, [1, 1]));
@@ -347,8 +340,7 @@ test("5.3: an acknowledgement leaves only when the disk has the entries", () => 
   assert.equal(member.cluster.messages.length, 1);
 });
 
-test("5.3: the completion of a write counts only for those of its entries that the log still holds", () =>
-  stories.lateCompletion());
+test("5.3: a completed write counts only for entries that the log still holds", () => stories.lateCompletion());
 
 test("5.3: a follower applies up to the leader's commit index, and never beyond what the append covers", () => {
   const member = alone([1, 1, 1], { term: 1 });
@@ -367,14 +359,14 @@ const FIGURE_7: readonly (readonly [string, readonly number[]])[] = [
 ];
 
 for (const [letter, terms] of FIGURE_7) {
-  test(`5.3, figure 7: the leader of term 8 brings the log of ${"abcdef"[letter.charCodeAt(0) - 66]} to agree with its own`, () => {
+  test(`5.3, figure 7: the leader of term 8 makes the log of ${"abcdef"[letter.charCodeAt(0) - 66]} match its own`, () => {
     const cluster = new TestCluster({ letters: "" });
     new Invariants(cluster);
     const configuration = configurationOfLetters({ voters: "ABCDEFG" });
     const leader = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
     cluster.add("A", configuration, diskOf(leader, { term: 7 }));
     const follower = cluster.add(letter, configuration, diskOf(terms, { term: 7 }));
-    // The other members have the leader's log. So it wins even if this follower refuses its vote.
+    // The other members have the leader's log, so it wins even without this follower's vote.
     for (const other of "BCDEFG") if (other !== letter) cluster.add(other, configuration, diskOf(leader, { term: 7 }));
     cluster.elect("A");
     let appends = 0;
@@ -388,7 +380,7 @@ for (const [letter, terms] of FIGURE_7) {
   });
 }
 
-test("5.3: whole terms of disagreement are skipped", () => {
+test("5.3: log backtracking skips whole conflicting terms", () => {
   const cluster = new TestCluster({ letters: "" });
   const configuration = configurationOfLetters({ voters: "ABC" });
   cluster.add("A", configuration, diskOf([1, ...Array.from({ length: 300 }, () => 5)], { term: 5 }));
@@ -408,7 +400,7 @@ test("5.3: whole terms of disagreement are skipped", () => {
   assert.ok(refusals <= 3, `${refusals} refusals`);
 });
 
-test("5.4.1: a vote goes only to a candidate whose log is at least as up to date", () => {
+test("5.4.1: a vote is granted only to a candidate whose log is at least as up to date", () => {
   const cases: readonly (readonly [index: number, term: number, granted: boolean])[] = [
     [3, 2, true],
     [4, 2, true],
@@ -422,9 +414,9 @@ test("5.4.1: a vote goes only to a candidate whose log is at least as up to date
   }
 });
 
-test("5.4.2, figure 8: an entry of an earlier term is not committed by counting", () => stories.figure8());
+test("5.4.2, figure 8: an entry from an earlier term is not committed by counting replicas", () => stories.figure8());
 
-test("5.4.2: it is committed together with one of the current term", () => {
+test("5.4.2: an entry from an earlier term is committed along with one from the current term", () => {
   const cluster = new TestCluster({ letters: "" });
   new Invariants(cluster);
   const configuration = configurationOfLetters({ voters: "ABC" });
@@ -433,7 +425,7 @@ test("5.4.2: it is committed together with one of the current term", () => {
   assert.equal(a.raft.commitIndex, 3);
 });
 
-test("5.5: a request that a crash left unanswered is sent again and does no harm", () => {
+test("5.5: a request left unanswered by a crash is retried harmlessly", () => {
   const cluster = three();
   const a = cluster.elect("A");
   a.propose("x");
@@ -446,7 +438,7 @@ test("5.5: a request that a crash left unanswered is sent again and does no harm
   assert.equal(a.raft.commitIndex, a.raft.lastIndex);
 });
 
-test("6: a change of voters passes through a joint configuration, which is left by itself", () => {
+test("6: a voter change passes through a joint configuration, which is left automatically", () => {
   const cluster = new TestCluster({ letters: "ABCD", configuration: configurationOfLetters({ voters: "ABC" }) });
   new Invariants(cluster);
   const a = cluster.elect("A");
@@ -460,7 +452,7 @@ test("6: a change of voters passes through a joint configuration, which is left 
   assert.deepEqual(cluster.member("D").raft.configuration, a.raft.configuration);
 });
 
-test("6: while the configuration is joint, an entry needs a majority of both halves", () => {
+test("6: in a joint configuration, an entry needs a majority of each half", () => {
   const cluster = new TestCluster({ letters: "ABCDE", configuration: configurationOfLetters({ voters: "ABC" }) });
   new Invariants(cluster);
   const a = cluster.elect("A");
@@ -473,11 +465,11 @@ test("6: while the configuration is joint, an entry needs a majority of both hal
   assert.deepEqual(a.raft.configuration, configurationOfLetters({ voters: "ADE" }));
 });
 
-test("6: while the configuration is joint, no half elects a leader alone", () => stories.jointElection());
+test("6: in a joint configuration, neither half can elect a leader alone", () => stories.jointElection());
 
-test("6: a configuration takes effect when appended, and is taken back when truncated", () => stories.configurationRollsBack());
+test("6: a configuration takes effect when appended and is rolled back when truncated", () => stories.configurationRollsBack());
 
-test("6: one change at a time, and none before an entry of the own term is committed", () => {
+test("6: one change at a time, and none before an entry of the current term is committed", () => {
   const cluster = three();
   const a = cluster.elect("A");
   assert.equal(a.raft.proposeConfiguration(changeTo("ABC", "D")), undefined);
@@ -490,14 +482,14 @@ test("6: one change at a time, and none before an entry of the own term is commi
   assert.match(fresh.member("A").raft.proposeConfiguration(changeTo("AB")) ?? "", /own term/);
 });
 
-test("6: a learner receives the log and counts for nothing", () => {
+test("6: a learner receives the log but does not count toward a quorum", () => {
   const configuration = configurationOfLetters({ voters: "ABC", learners: "D" });
   const cluster = new TestCluster({ letters: "ABCD", configuration });
   new Invariants(cluster);
   const a = cluster.elect("A");
   const before = a.raft.commitIndex;
   a.propose("x");
-  // The disks of the leader and the learner are not a majority of the three voters.
+  // The leader and the learner are not a majority of the three voters.
   cluster.settle((message) => "BC".includes(letterOf(message.from)) && message.kind === "AppendEntriesReply");
   assert.equal(cluster.member("D").raft.lastIndex, a.raft.lastIndex);
   assert.equal(a.raft.commitIndex, before);
@@ -505,7 +497,7 @@ test("6: a learner receives the log and counts for nothing", () => {
   assert.equal(cluster.member("D").raft.role, "follower", "a learner never campaigns");
 });
 
-test("6: a leader that C_new leaves out manages it without counting itself, steps down once it is committed, and hands over", () => {
+test("6: a leader excluded from C_new leads without counting itself, then steps down and transfers leadership once C_new commits", () => {
   const cluster = three();
   const a = cluster.elect("A");
   a.raft.proposeConfiguration(changeTo("BC"));
@@ -520,7 +512,7 @@ test("6: a leader that C_new leaves out manages it without counting itself, step
   assert.equal(leader.raft.ready, true);
 });
 
-test("6: a voter that becomes a learner stays a voter until the joint state ends", () => {
+test("6: a demoted voter remains a voter until the joint configuration ends", () => {
   const cluster = three();
   const a = cluster.elect("A");
   a.raft.proposeConfiguration(changeTo("AB", "C"));
@@ -538,7 +530,7 @@ test("6: a new leader leaves the joint configuration that it inherits", () => {
   const a = cluster.elect("A");
   a.raft.proposeConfiguration(changeTo("BCD"));
   a.turn();
-  // Every member has C_old,new. When A is gone, nobody has C_new.
+  // Every member has C_old,new, and once A is gone none has C_new.
   cluster.settle((message) => message.kind === "AppendEntriesReply");
   a.crash();
   const b = cluster.elect("B");
@@ -547,7 +539,7 @@ test("6: a new leader leaves the joint configuration that it inherits", () => {
   assert.deepEqual(b.raft.configuration, configurationOfLetters({ voters: "BCD" }));
 });
 
-test("6: a member that hears from a leader neither votes nor takes over the term of a candidate", () => {
+test("6: a member that hears from a leader neither votes for a candidate nor adopts its term", () => {
   const cluster = three();
   cluster.elect("A");
   const b = cluster.member("B");
@@ -557,7 +549,7 @@ test("6: a member that hears from a leader neither votes nor takes over the term
   assert.equal(b.raft.term, 7, "an election that the leader has asked for is not disregarded");
 });
 
-test("6, thesis 4.2.3: a member that has just started refuses votes for an election timeout", () => {
+test("6, thesis 4.2.3: a newly started member rejects votes for one election timeout", () => {
   const cluster = three();
   const b = cluster.member("B");
   b.advance(T - 1);
@@ -568,7 +560,7 @@ test("6, thesis 4.2.3: a member that has just started refuses votes for an elect
   assert.deepEqual([b.raft.term, b.raft.votedFor], [7, idOf("C")]);
 });
 
-test("6, thesis 6.2: a leader that no quorum answers for an election timeout steps down", () => {
+test("6, thesis 6.2: a leader steps down if no quorum responds within an election timeout", () => {
   const cluster = three();
   const a = cluster.elect("A");
   for (let i = 0; i < 9; i++) {
@@ -581,7 +573,7 @@ test("6, thesis 6.2: a leader that no quorum answers for an election timeout ste
   assert.equal(a.raft.leader, undefined);
 });
 
-test("7: a follower that needs discarded entries gets a snapshot, and the log behind it", () => {
+test("7: a follower that needs discarded entries gets a snapshot, then the log after it", () => {
   const cluster = three();
   const a = cluster.elect("A");
   cluster.member("C").crash();
@@ -600,7 +592,7 @@ test("7: a follower that needs discarded entries gets a snapshot, and the log be
   assert.equal(raft.commitIndex, a.raft.commitIndex);
 });
 
-test("7: a snapshot that tells nothing new is answered, and changes nothing", () => {
+test("7: a stale snapshot is acknowledged and changes nothing", () => {
   const cluster = three();
   const a = cluster.elect("A");
   const b = cluster.member("B");
@@ -612,7 +604,7 @@ test("7: a snapshot that tells nothing new is answered, and changes nothing", ()
   assert.equal(b.raft.beginSnapshotInstall(meta), undefined);
 });
 
-test("7: a log that holds the snapshot's last entry keeps the entries behind it", () => {
+test("7: a log that contains the snapshot's last entry keeps the entries after it", () => {
   const member = alone([1, 1, 2, 2], { term: 2 });
   const configuration: Configuration = configurationOfLetters({ voters: "ABC" });
   const meta = { lastIncludedIndex: 3, lastIncludedTerm: 2, clockMs: 0, configuration };
@@ -623,7 +615,7 @@ test("7: a log that holds the snapshot's last entry keeps the entries behind it"
   assert.deepEqual([member.raft.lastIndex, member.raft.commitIndex], [4, 3]);
 });
 
-test("7: a member whose state machine is wrong takes a snapshot that its log does not need, and keeps the log", () => {
+test("7: a member whose state machine has diverged accepts a snapshot that its log does not need, and keeps the log", () => {
   const member = alone([1, 1, 2, 2], { term: 2 });
   const configuration: Configuration = configurationOfLetters({ voters: "ABC" });
   const metaAt = (index: number): SnapshotMeta => ({ lastIncludedIndex: index, lastIncludedTerm: 2, clockMs: 0, configuration });
@@ -651,7 +643,7 @@ test("7: a member whose state machine is wrong takes a snapshot that its log doe
   assert.deepEqual([member.raft.lastIndex, member.raft.commitIndex, member.raft.wantsState], [4, 4, false]);
 });
 
-test("7: nothing enters the log while a snapshot takes its place", () => {
+test("7: nothing is appended while a snapshot is replacing the log", () => {
   const member = alone([1, 1], { term: 2 });
   const configuration: Configuration = configurationOfLetters({ voters: "ABC" });
   const meta = { lastIncludedIndex: 9, lastIncludedTerm: 2, clockMs: 7, configuration };
@@ -670,7 +662,7 @@ test("7: nothing enters the log while a snapshot takes its place", () => {
 test("7, thesis 4.1: a snapshot carries the configuration as of its index, not the latest", () =>
   stories.snapshotConfiguration());
 
-test("8: a new leader commits an empty entry of its own term, and answers no read before", () => {
+test("8: a new leader serves no reads until it commits an empty entry in its own term", () => {
   const cluster = three();
   for (const member of cluster.members.values()) member.now += T;
   const a = cluster.member("A");
@@ -686,10 +678,10 @@ test("8: a new leader commits an empty entry of its own term, and answers no rea
   assert.deepEqual(a.reads, [{ requestId: 1, index: 1 }]);
 });
 
-test("8, thesis 6.4: a read is answered after a round that was sent after it came in, and all of a turn share one", () =>
+test("8, thesis 6.4: a read is served after a round sent after its arrival, and the reads of one iteration share a round", () =>
   stories.readNeedsItsOwnRound());
 
-test("8, thesis 6.4: a follower asks the leader, once for all its reads of a turn", () => {
+test("8, thesis 6.4: a follower sends the leader one ReadIndex for all reads of an iteration", () => {
   const cluster = three();
   const a = cluster.elect("A");
   a.propose("x");
@@ -710,7 +702,7 @@ test("8, thesis 6.4: a follower asks the leader, once for all its reads of a tur
   assert.equal(asked, 1);
 });
 
-test("8: a read that nobody can answer is given up within an election timeout", () => {
+test("8: a read that cannot be served fails within an election timeout", () => {
   const cluster = three();
   const a = cluster.member("A");
   a.raft.requestRead(1);
@@ -720,7 +712,7 @@ test("8: a read that nobody can answer is given up within an election timeout", 
   assert.equal(a.now, T);
 });
 
-test("8: a deposed leader answers no read from a quorum that it has lost", () => {
+test("8: a deposed leader serves no read based on a quorum that it has lost", () => {
   const cluster = three();
   const a = cluster.elect("A");
   a.raft.requestRead(1);
@@ -733,7 +725,7 @@ test("8: a deposed leader answers no read from a quorum that it has lost", () =>
   assert.deepEqual(a.reads, [{ requestId: 1, index: undefined }]);
 });
 
-test("thesis 3.10: leadership goes to a member that has the whole log, and proposals wait meanwhile", () => {
+test("thesis 3.10: leadership is transferred to a member with the whole log, and proposals wait meanwhile", () => {
   const cluster = three();
   const a = cluster.elect("A");
   a.propose("x");
@@ -746,7 +738,7 @@ test("thesis 3.10: leadership goes to a member that has the whole log, and propo
   assert.equal(a.raft.leader, idOf("C"));
 });
 
-test("thesis 3.10: a transfer that does not succeed is given up after an election timeout", () => {
+test("thesis 3.10: an unsuccessful transfer is aborted after an election timeout", () => {
   const cluster = three();
   const a = cluster.elect("A");
   a.raft.transferLeadership(idOf("C"));
@@ -761,7 +753,7 @@ test("thesis 3.10: a transfer that does not succeed is given up after an electio
   assert.equal(a.raft.leaseUntil(), 0, "the target may still campaign, so A has no lease");
 });
 
-test("thesis 3.10: only another voter can be handed leadership", () => {
+test("thesis 3.10: leadership can be transferred only to another voter", () => {
   const cluster = new TestCluster({ letters: "ABD", configuration: configurationOfLetters({ voters: "AB", learners: "D" }) });
   const a = cluster.elect("A");
   assert.match(a.raft.transferLeadership(idOf("D")) ?? "", /not a voter/);
@@ -770,14 +762,14 @@ test("thesis 3.10: only another voter can be handed leadership", () => {
   assert.match(cluster.member("B").raft.transferLeadership(undefined) ?? "", /not the leader/);
 });
 
-test("thesis 4.2.2: a member that C_new leaves out campaigns while C_new may not be committed", () =>
+test("thesis 4.2.2: a member excluded from C_new campaigns while C_new may be uncommitted", () =>
   stories.leftOutStillCampaigns());
 
 test("thesis 6.4.1: the leader lease counts from when the confirmed round was sent", () => stories.leaseFromSendTime());
-test("thesis 6.4.1: a suspension ends the leader lease", () => stories.suspensionEndsLease());
-test("thesis 6.4.1: a restarted follower keeps the promise that a leader lease rests on", () => stories.restartKeepsPromise());
+test("thesis 6.4.1: a suspend ends the leader lease", () => stories.suspensionEndsLease());
+test("thesis 6.4.1: a restarted follower keeps the promise that a leader lease relies on", () => stories.restartKeepsPromise());
 
-test("thesis 6.4.1: a leader that is heard has a lease, less the drift", () => {
+test("thesis 6.4.1: an acknowledged leader holds a lease, shortened by the drift allowance", () => {
   const cluster = three();
   const a = cluster.elect("A");
   cluster.advance(100);
@@ -787,14 +779,14 @@ test("thesis 6.4.1: a leader that is heard has a lease, less the drift", () => {
   assert.equal(cluster.member("B").raft.leaseUntil(), 0);
 });
 
-test("thesis 9.6: a pre-vote changes nothing at the one asked", () => {
+test("thesis 9.6: a pre-vote does not change the recipient's state", () => {
   const member = alone([1], { term: 1 });
   const reply = replyTo(member, requestVote("B", 2, { index: 1, term: 1 }, { preVote: true })) as RequestVoteReply;
   assert.deepEqual([reply.granted, reply.term], [true, 2]);
   assert.deepEqual([member.raft.term, member.raft.votedFor], [1, undefined]);
 });
 
-test("thesis 9.6: a member that was cut off does not disturb the others when it returns", () => {
+test("thesis 9.6: a partitioned member does not disrupt the cluster when it rejoins", () => {
   const cluster = three();
   const a = cluster.elect("A");
   for (let i = 0; i < 100; i++) {
@@ -808,7 +800,7 @@ test("thesis 9.6: a member that was cut off does not disturb the others when it 
   assert.equal(cluster.member("C").raft.leader, a.id);
 });
 
-test("thesis 9.6: a pre-candidate that hears of a later term takes it over", () => {
+test("thesis 9.6: a pre-candidate that sees a later term adopts it", () => {
   const member = alone([1], { term: 1 });
   member.advance(2 * T);
   assert.equal(member.raft.role, "preCandidate");

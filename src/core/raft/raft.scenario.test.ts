@@ -1,7 +1,6 @@
 /**
- * Runs the scenario files, which show interactions that are worth reading. With
- * RAFT_SCENARIOS=write the test writes the present outcome into them. Read the difference before
- * you keep it.
+ * Runs the data-driven scenario files, which document notable interactions. RAFT_SCENARIOS=write
+ * rewrites them with the current output. Review the diff before committing it.
  */
 import assert from "node:assert/strict";
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -10,7 +9,7 @@ import { test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { runScenario } from "./test/scenario.ts";
 
-/** Finds the scenario files. They are only in the source tree, not among the compiled files. */
+/** Locates the scenario files, which exist only in the source tree and not in the build output. */
 function scenarioDirectory(): string {
   let directory = dirname(fileURLToPath(import.meta.url));
   while (!existsSync(join(directory, "package.json"))) directory = dirname(directory);

@@ -1,7 +1,7 @@
 /**
  * Tests the properties of Raft figure 3, linearizable read indexes and leader leases under random
- * schedules. RAFT_SCHEDULES sets the number of schedules, and RAFT_SEED the first seed. A schedule
- * that fails is made shorter and printed.
+ * schedules. RAFT_SCHEDULES sets the number of schedules and RAFT_SEED the first seed. A failing
+ * schedule is shrunk and printed.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -26,7 +26,7 @@ test("the properties of figure 3 hold under random faults, and the healed cluste
   });
   const seed = Number(process.env["RAFT_SEED"] ?? 1);
   fc.assert(property, { numRuns: RUNS, seed, interruptAfterTimeLimit: 120_000, includeErrorInReport: true });
-  // Schedules in which nothing happens would prove nothing.
+  // Guard against vacuous schedules in which nothing happens.
   assert.ok(total.committed > RUNS * 5, `entries committed: ${total.committed}`);
   assert.ok(total.changes > RUNS / 10, `memberships changed: ${total.changes}`);
   assert.ok(total.reads > RUNS, `reads answered: ${total.reads}`);

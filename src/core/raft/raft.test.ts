@@ -60,7 +60,7 @@ const garbage = fc.record({
   }),
 });
 
-test("no message makes a member throw or damages its log", () => {
+test("no message makes a member throw or corrupts its log", () => {
   const property = fc.property(fc.array(garbage, { maxLength: 30 }), fc.boolean(), (messages, leads) => {
     const cluster = new TestCluster({ letters: "ABC" });
     const a = leads ? cluster.elect("A") : cluster.member("A");
@@ -79,7 +79,7 @@ test("no message makes a member throw or damages its log", () => {
   fc.assert(property, { numRuns: 1_000 });
 });
 
-test("a message to another member, or from this one, is ignored", () => {
+test("a message addressed to another member, or sent by this one, is ignored", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.member("A");
   a.step({
@@ -105,7 +105,7 @@ test("a message to another member, or from this one, is ignored", () => {
   assert.equal(a.raft.term, 0);
 });
 
-test("a malformed configuration is refused, together with all entries of its message", () => {
+test("a malformed configuration is rejected along with all entries in its message", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.member("A");
   const bad = { ...commandEntry({ index: 2, term: 1 }, "?"), kind: "configuration" as const };
@@ -114,7 +114,7 @@ test("a malformed configuration is refused, together with all entries of its mes
   assert.equal(a.raft.lastIndex, 0);
 });
 
-test("the same calls give the same answers", () => {
+test("the same calls produce the same results", () => {
   const run = (): string => {
     const cluster = new TestCluster({ letters: "ABC" });
     const trace: Message[] = [];
@@ -127,7 +127,7 @@ test("the same calls give the same answers", () => {
   assert.equal(run(), run());
 });
 
-test("appends under way are bounded in messages and in bytes, and more are sent as they are acknowledged", () => {
+test("in-flight appends are limited in count and bytes, and more are sent as they are acknowledged", () => {
   const limits = { inflightMessagesMax: 3, inflightBytesMax: 10_000, appendBytesMax: 100 };
   const cluster = new TestCluster({ letters: "AB", limits });
   new Invariants(cluster);
@@ -145,7 +145,7 @@ test("appends under way are bounded in messages and in bytes, and more are sent 
   assert.equal(narrow.messages.filter(({ kind }) => kind === "AppendEntries").length, 3);
 });
 
-test("entries of one turn leave in one append", () => {
+test("the entries of one iteration are sent in one append", () => {
   const cluster = new TestCluster({ letters: "AB" });
   const a = cluster.elect("A");
   for (let i = 0; i < 5; i++) a.raft.propose(commandRecord(`${i}`), "command");
@@ -157,15 +157,15 @@ test("entries of one turn leave in one append", () => {
   );
 });
 
-test("proposals are refused while too many bytes are uncommitted or not on the leader's own disk", () => {
+test("proposals are rejected while too many bytes are uncommitted or not on the leader's disk", () => {
   const cluster = new TestCluster({ letters: "ABC", limits: { uncommittedBytesMax: 100 } });
   const a = cluster.elect("A");
   assert.ok(a.propose("x".repeat(40)) !== undefined);
   assert.ok(a.propose("x".repeat(40)) !== undefined);
   assert.equal(a.raft.proposalRefusal(), "overloaded");
   assert.equal(a.propose("y"), undefined);
-  // The other members have the entries, but the leader's own disk does not. Without a bound, they
-  // would fill its memory.
+  // The followers have persisted the entries, but the leader has not. Without a limit, they would
+  // exhaust its memory.
   for (let i = 0; i < 50; i++) {
     cluster.member("B").persist();
     cluster.member("C").persist();
@@ -178,7 +178,7 @@ test("proposals are refused while too many bytes are uncommitted or not on the l
   assert.equal(cluster.member("B").raft.proposalRefusal(), "notLeader");
 });
 
-test("a follower that needs entries which left memory is served from the disk, one read at a time", () => {
+test("a follower that needs evicted entries is served from disk, one read at a time", () => {
   const cluster = new TestCluster({ letters: "ABC", limits: { entriesInMemoryBytesMax: 0, appendBytesMax: 200 } });
   new Invariants(cluster);
   const a = cluster.elect("A");
@@ -197,7 +197,7 @@ test("a follower that needs entries which left memory is served from the disk, o
   assert.equal(cluster.member("C").raft.lastIndex, a.raft.lastIndex);
 });
 
-test("a leader keeps in memory the entries that a member lacks, and only a few that all members have", () => {
+test("a leader caches the entries that a member lacks, and only a few that all members have", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.elect("A");
   const value = "x".repeat(100_000);
@@ -222,7 +222,7 @@ test("a leader keeps in memory the entries that a member lacks, and only a few t
   assert.ok(cluster.member("B").raft.entriesInMemoryBytes <= 512 << 10);
 });
 
-test("a leader keeps up to 512 KiB of applied entries in memory, whether it is alone or one of several", () => {
+test("a leader keeps up to 512 KiB of applied entries in memory, with or without followers", () => {
   const value = "x".repeat(100_000);
   for (const letters of ["A", "ABC"]) {
     const cluster = new TestCluster({ letters });
@@ -260,7 +260,7 @@ test("a follower whose entries cannot be read gets a snapshot, one at a time", (
   assert.equal(a.raft.progress().find(({ id }) => id === read.to)?.state, "snapshot");
 });
 
-test("a member that is silent for long gets no entries and no snapshot until it answers again", () => {
+test("a long-silent member gets no entries or snapshot until it responds again", () => {
   const cluster = new TestCluster({ letters: "ABCD", configuration: configurationOfLetters({ voters: "ABC", learners: "D" }) });
   const a = cluster.elect("A");
   const writeFor = (ms: number): Message[] => {
@@ -295,7 +295,7 @@ test("a member that is silent for long gets no entries and no snapshot until it 
   assert.equal(disk.lastIndex, a.raft.lastIndex);
 });
 
-test("after a link went down, the leader probes from the last acknowledged entry", () => {
+test("after a connection drops, the leader probes from the last acknowledged entry", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.elect("A");
   a.propose("x");
@@ -308,7 +308,7 @@ test("after a link went down, the leader probes from the last acknowledged entry
   assert.equal(cluster.member("B").raft.lastIndex, a.raft.lastIndex);
 });
 
-test("lost messages are sent again even if reads begin a new round in every turn", () => {
+test("lost messages are resent even if reads start a new round in every iteration", () => {
   const cluster = new TestCluster({ letters: "AB" });
   const a = cluster.elect("A");
   a.propose("x");
@@ -322,7 +322,7 @@ test("lost messages are sent again even if reads begin a new round in every turn
   assert.equal(a.raft.commitIndex, a.raft.lastIndex);
 });
 
-test("reads beyond the bound are refused at once", () => {
+test("reads beyond the limit are rejected immediately", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.member("A");
   for (let id = 0; id <= PENDING_READS_MAX; id++) a.raft.requestRead(id);
@@ -330,7 +330,7 @@ test("reads beyond the bound are refused at once", () => {
   assert.deepEqual(a.reads, [{ requestId: PENDING_READS_MAX, index: undefined }]);
 });
 
-test("waiting reads are answered if a leader is elected in time", () => {
+test("pending reads are served if a leader is elected in time", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const b = cluster.member("B");
   for (const member of cluster.members.values()) member.now += 1_000;
@@ -352,7 +352,7 @@ test("a slow disk does not turn one campaign into many terms", () => {
   assert.equal(a.raft.role, "leader");
 });
 
-test("a founded log begins in the term of its base, in which nobody has voted", () => {
+test("a bootstrapped log starts in its base's term, with no vote cast", () => {
   const cluster = new TestCluster({ letters: "" });
   const a = cluster.add("A", configurationOfLetters({ voters: "AB" }), (disk) => {
     disk.reset({ ...disk.base, lastIncludedIndex: 1, lastIncludedTerm: 1 });
@@ -360,7 +360,7 @@ test("a founded log begins in the term of its base, in which nobody has voted", 
   assert.deepEqual([a.raft.term, a.raft.votedFor, a.raft.lastIndex, a.raft.commitIndex], [1, undefined, 1, 1]);
 });
 
-test("the lease clock never goes back, never runs ahead of the time that has passed, and loses no fractions", () => {
+test("the lease clock is monotonic, never outruns elapsed time, and loses no fractions", () => {
   const clock = new LeaseClock(500, 10);
   assert.equal(clock.now(10.9), 500);
   for (let now = 10; now <= 110; now += 0.1) clock.onProposed(clock.now(now));
@@ -370,12 +370,12 @@ test("the lease clock never goes back, never runs ahead of the time that has pas
   assert.equal(clock.now(150), 700);
 });
 
-test("a member that was restarted learns the lease clock from heartbeats, and leads on from there", () => {
+test("a restarted member learns the lease clock from heartbeats and continues it as leader", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.elect("A");
   a.propose("x");
   cluster.settle();
-  // Nothing is written for a long time. Only heartbeats tell the time.
+  // Nothing is written for a long time, so only heartbeats carry the clock.
   const pass = (ms: number): void => {
     for (let passed = 0; passed < ms; passed += 50) {
       cluster.advance(50);
@@ -395,7 +395,7 @@ test("a member that was restarted learns the lease clock from heartbeats, and le
   assert.ok(entry !== undefined && entry.clockMs >= before - 50);
 });
 
-test("a member that is started again counts the time that has passed if it is on the same machine, and none on another", () => {
+test("a restarted member counts elapsed time on the same machine, but not on another", () => {
   const then = { now: 1_000.5, wallNow: 9_000_000, origin: "one start" };
   const begun = sealEntry(termStartRecord(then), { index: 7, term: 3, clockMs: 40_000, kind: "empty", featureLevel: 1 });
   const mark = markOf(begun)!;
@@ -441,7 +441,7 @@ test("a member that is started again counts the time that has passed if it is on
   );
 });
 
-test("a late reading of the lease clock sets a member's clock back by no more than its delay, and never below its log", () => {
+test("a delayed lease clock reading sets a member's clock back by at most its delay, and never below its log", () => {
   const clock = new LeaseClock(500, 0);
   clock.onHeard(600, 50);
   assert.equal(clock.now(60), 610);
@@ -467,19 +467,19 @@ test("a new leader continues the lease clock from the last reading in its log", 
   assert.equal(b.raft.leaseClock(), next.clockMs);
 });
 
-test("a follower whose disk stalls still takes entries behind its commit index, and learns that they are committed", () => {
+test("a follower with a stalled disk still accepts entries past its commit index and learns that they are committed", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.member("A");
   const entries = [1, 2, 3, 4, 5].map((index) => commandEntry({ index, term: 1 }));
   const append = { kind: "AppendEntries", from: idOf("B"), to: a.id, term: 1, prevLogIndex: 0, prevLogTerm: 0 } as const;
   a.step({ ...append, commitIndex: 2, entries: entries.slice(0, 2) });
   assert.deepEqual([a.raft.lastIndex, a.raft.commitIndex], [2, 2]);
-  // The leader has received no answer, so it begins at the same place again.
+  // The leader got no reply, so it resends from the same index.
   a.step({ ...append, commitIndex: 4, entries: entries.slice(0, 4) });
   assert.deepEqual([a.raft.lastIndex, a.raft.commitIndex], [4, 4]);
   a.step({ ...append, commitIndex: 4, entries: entries.slice(0, 3) });
   assert.deepEqual([a.raft.lastIndex, a.raft.commitIndex], [4, 4]);
-  // No leader sends this, because the committed entry has another term here. The member ignores
+  // No leader would send this, because the committed entry has a different term. The member ignores
   // it.
   a.step({ ...append, commitIndex: 5, entries: entries.slice(0, 3).concat([commandEntry({ index: 4, term: 0 }), entries[4]!]) });
   a.step({
@@ -491,14 +491,14 @@ test("a follower whose disk stalls still takes entries behind its commit index, 
   assert.deepEqual([a.raft.lastIndex, a.raft.commitIndex], [4, 4]);
 });
 
-test("a follower asks for a read index without waiting for its disk", () => {
+test("a follower requests a read index without waiting for its disk", () => {
   const cluster = new TestCluster({ letters: "ABC" });
   const a = cluster.member("A");
   a.step({ kind: "Heartbeat", from: idOf("B"), to: a.id, term: 7, commitIndex: 0, leaderCommitIndex: 0, round: 1, clockMs: 0 });
   a.raft.requestRead(1);
   a.turn();
   assert.ok(cluster.messages.some(({ kind, term }) => kind === "ReadIndex" && term === 7));
-  // All other messages show the term, so they wait until the disk has it.
+  // All other messages expose the term, so they wait until it is persisted.
   assert.deepEqual(
     cluster.messages.filter(({ kind }) => kind !== "ReadIndex"),
     [],

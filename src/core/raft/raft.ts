@@ -1,15 +1,14 @@
 /**
- * One member's Raft: the algorithm of the paper as a pure function of its input. It has no clock,
- * disk, network or randomness of its own. The same calls give the same results.
+ * One member's Raft: the paper's algorithm as a deterministic function of its input, with no clock,
+ * disk, network or randomness of its own.
  *
- * README.md in this folder shows the loop that a program writes around this class. One turn of
- * that loop is:
+ * README.md in this directory shows the loop that drives this class. One iteration is:
  *
- *   advance(now, wallNow)                                  first, with the present time
- *   step(message)..., propose(...), requestRead(...)       the input gathered since the last turn
- *   takeReady()                                            what to do, in the order of ready.ts
+ *   advance(now, wallNow)                              first, with the current time
+ *   step(message)..., propose(...), requestRead(...)   the input since the last iteration
+ *   takeReady()                                        the work to do, in the order of ready.ts
  *
- * This file only dispatches. Each rule is in the file named for its section of the paper.
+ * This file only dispatches. Each rule is in the file named after its section of the paper.
  */
 import { assert } from "../assert.ts";
 import { checkQuorum, checkQuorumAt } from "./check-quorum.ts";
@@ -64,22 +63,22 @@ export type { MemberProgress } from "./progress.ts";
 export type { AddressChange, ConfigurationChange } from "./membership.ts";
 
 /**
- * The bytes of applied entries that stay in memory even if no other member is known to need them.
- * A member that becomes leader, or gains a follower, can then send recent entries without reading
- * the disk. With a higher bound, the entries would outlive the young generation of the heap. Then
- * only a full collection would free them.
+ * How many bytes of applied entries stay in memory even if no peer is known to need them, so that a
+ * member that becomes leader or gains a follower can send recent entries without reading the disk.
+ * With a higher limit, entries would outlive the heap's young generation and be freed only by a
+ * full collection.
  */
 const MATCHED_ENTRIES_BYTES_MAX = 512 << 10;
 
-/** The Raft algorithm of one member. README.md shows how to use it. */
+/** The Raft algorithm for one member. See README.md for usage. */
 export class Raft {
   readonly #state: RaftState;
 
   constructor(options: RaftOptions) {
     this.#state = new RaftState(options);
     resetElectionTimer(this.#state);
-    // A sole voter campaigns at once. It has promised nothing to anyone else, and there is nobody
-    // to ask.
+    // A sole voter campaigns immediately: it has made no promise to any peer and needs no other
+    // vote.
     if (isSoleVoter(this.#state.configuration, options.id)) campaign(this.#state, false);
   }
 
@@ -95,7 +94,7 @@ export class Raft {
     return this.#state.term;
   }
 
-  /** The member that this one has voted for in the current term, or undefined. */
+  /** The candidate that this member voted for in the current term, or undefined. */
   get votedFor(): MemberId | undefined {
     return this.#state.votedFor;
   }
@@ -105,8 +104,8 @@ export class Raft {
   }
 
   /**
-   * Tells whether this member leads, or has applied everything that was committed when it found
-   * its leader. A member that was away for long may lack much.
+   * Whether this member is the leader or has applied everything that was committed when it found
+   * its leader. A member that was offline for a long time may be far behind.
    */
   get hasCaughtUp(): boolean {
     const { role, catchUp, appliedIndex } = this.#state;
@@ -129,12 +128,12 @@ export class Raft {
     return this.#state.log.firstIndex;
   }
 
-  /** The index up to which this member's own disk has confirmed the log as it is now. */
+  /** The index through which the current log is persisted on this member's disk. */
   get persistedIndex(): number {
     return this.#state.log.persistedIndex;
   }
 
-  /** The configuration in force: the latest in the log, committed or not. */
+  /** The configuration in effect: the latest in the log, committed or not. */
   get configuration(): Configuration {
     return this.#state.configurations.latest;
   }
@@ -143,10 +142,7 @@ export class Raft {
     return this.#state.configurations.latestIndex;
   }
 
-  /**
-   * The snapshot that the leader offers, or undefined if there is none that is ahead of this
-   * member.
-   */
+  /** The snapshot offered by the leader, or undefined if none is ahead of this member. */
   get pendingSnapshot(): SnapshotMeta | undefined {
     const { pendingSnapshot } = this.#state;
     return pendingSnapshot !== undefined && isWanted(this.#state, pendingSnapshot.lastIncludedIndex)
@@ -155,9 +151,9 @@ export class Raft {
   }
 
   /**
-   * Tells whether the state machine is wrong and is to be replaced by a snapshot of the leader,
-   * although the log needs none. The next snapshot that is installed ends it. Until then the
-   * caller applies nothing.
+   * Whether the state machine has diverged and must be replaced by a snapshot from the leader, even
+   * though the log does not need one. Installing the next snapshot clears it. Until then the caller
+   * must apply nothing.
    */
   get wantsState(): boolean {
     return this.#state.wantsState;
@@ -167,29 +163,26 @@ export class Raft {
     this.#state.wantsState = wanted;
   }
 
-  /**
-   * Tells whether this member leads and has committed an entry of its own term, so that it may
-   * serve reads.
-   */
+  /** Whether this member is the leader and has committed an entry in its term, so that it may serve reads. */
   get ready(): boolean {
     return this.#state.ready;
   }
 
   /**
-   * Tells whether this member is a ready leader, and no other member exists. Then nobody else can
-   * become leader, however long this member is silent.
+   * Whether this member is a ready leader and the only member, in which case it cannot be deposed
+   * however long it stalls.
    */
   get isAlone(): boolean {
     const { ready, progress, configuration, id } = this.#state;
     return ready && progress.size === 0 && isSoleVoter(configuration, id);
   }
 
-  /** The bytes of the entries that are not yet both committed and on this member's own disk. */
+  /** Total size of the entries that are not yet both committed and persisted locally. */
   get unsettledBytes(): number {
     return this.#state.log.unsettledBytes;
   }
 
-  /** The bytes of the entries that are held in memory. */
+  /** Total size of the entries in memory. */
   get entriesInMemoryBytes(): number {
     return this.#state.log.memoryBytes;
   }
@@ -199,10 +192,10 @@ export class Raft {
   }
 
   /**
-   * Begins a turn. All other calls of the turn use this time.
+   * Starts an iteration. All other calls in the iteration use this time.
    *
-   * The caller reads the clock after it has gathered the turn's input. Otherwise a request could
-   * come in after `now` was read and be judged by a time before its arrival.
+   * The caller must read the clock after collecting the iteration's input. Otherwise a request
+   * could arrive after `now` was read and be evaluated at a time before its arrival.
    */
   advance(now: number, wallNow: number): void {
     const state = this.#state;
@@ -226,7 +219,7 @@ export class Raft {
     expireReads(state);
   }
 
-  /** Returns the latest time at which advance() must be called next, in the same clock. */
+  /** Returns the deadline for the next call to advance(), on the same clock. */
   nextDeadline(): number {
     const state = this.#state;
     const reads = readDeadline(state);
@@ -235,10 +228,7 @@ export class Raft {
     return Math.min(reads, transfer, state.heartbeatDue, state.retryDue, sendDeadline(state), checkQuorumAt(state));
   }
 
-  /**
-   * Takes a message from another member. Any content is safe: a message that makes no sense is
-   * ignored.
-   */
+  /** Processes a message from a peer. Any content is safe: invalid messages are ignored. */
   step(message: Message): void {
     const state = this.#state;
     const { from, to, term } = message;
@@ -267,27 +257,27 @@ export class Raft {
   }
 
   /**
-   * Adopts a later term, which ends the role that this member had (Raft 5.1). Returns false if the
-   * message must not be processed further.
+   * Adopts a later term and reverts to follower (Raft 5.1). Returns false if the message must not
+   * be processed further.
    */
   #adoptTerm(message: Message): boolean {
     const state = this.#state;
     if (message.kind === "RequestVote") {
-      // A pre-vote changes nothing. And a member that has heard from a leader lately does not
-      // adopt the term of a candidate (Raft 6).
+      // A pre-vote changes no state, and a member that has recently heard from a leader does not
+      // adopt a candidate's term (Raft 6).
       if (message.preVote) return true;
       if (isSticky(state) && !message.transfer) return false;
     } else if (message.kind === "RequestVoteReply" && message.preVote && message.granted) {
-      return true; // This reply names the term that the pre-vote asked about. Nobody is in it yet.
+      return true; // The reply carries the pre-vote's term, which has not started yet.
     }
     becomeFollower(state, message.term, undefined);
     return true;
   }
 
   /**
-   * Handles a message of an earlier term. Returns true if it is processed all the same: a read
-   * index may be asked for in any term, and a candidate gets a refusal. A leader of the past is
-   * told the current term.
+   * Handles a message from an earlier term. Returns true if it should still be processed: a read
+   * index may be requested in any term, and a candidate gets a rejection. A stale leader is
+   * informed of the current term.
    */
   #isHeardThoughOld(message: Message): boolean {
     const { id: from, term } = this.#state;
@@ -319,10 +309,10 @@ export class Raft {
     }
   }
 
-  /** Handles a message of the current term whose sender claims to be the leader. */
+  /** Handles a current-term message whose sender claims to be the leader. */
   #onLeaderMessage(message: Message): void {
     const state = this.#state;
-    // A term has at most one leader (Raft 5.2). If this member knows another leader, the sender
+    // A term has at most one leader (Raft 5.2), so if this member knows a different one, the sender
     // was not elected.
     if (state.role === "leader" || (state.leader !== undefined && state.leader !== message.from)) return;
     onLeaderHeard(state, message.from);
@@ -333,11 +323,11 @@ export class Raft {
   }
 
   /**
-   * Appends an entry. Only a leader can do this; see proposalRefusal() for why the result may be
-   * undefined.
+   * Appends an entry on the leader. Returns undefined if the proposal is rejected: see
+   * proposalRefusal().
    *
-   * `record` has ENTRY_HEADER_BYTES free in front of its payload. The header is written there, and
-   * from now on the record belongs to the log: the caller must not change it.
+   * `record` must reserve ENTRY_HEADER_BYTES before its payload for the header. The log takes
+   * ownership of the record, and the caller must not modify it afterward.
    */
   propose(record: Uint8Array, kind: "command" | "empty"): Entry | undefined {
     if (this.proposalRefusal() !== undefined) return undefined;
@@ -345,8 +335,8 @@ export class Raft {
   }
 
   /**
-   * Notes that a member waits to hear that this index is committed. The leader tells it as soon as
-   * that is so. On other roles this has no effect.
+   * Records that a peer is waiting for this index to commit, so that the leader notifies it as soon
+   * as it does. No effect in other roles.
    */
   awaitCommit(peer: MemberId, index: number): void {
     const progress = this.#state.progress.get(peer);
@@ -357,9 +347,9 @@ export class Raft {
   }
 
   /**
-   * Tells why a proposal would be refused now, or returns undefined if it would be taken. The last
-   * entry that is taken may exceed the bound on bytes, because a very large entry could otherwise
-   * never be proposed.
+   * Returns why a proposal would be rejected now, or undefined if it would be accepted. The last
+   * accepted entry may exceed the byte limit, since a very large entry could otherwise never be
+   * proposed.
    */
   proposalRefusal(): "notLeader" | "transferring" | "overloaded" | undefined {
     const state = this.#state;
@@ -369,28 +359,25 @@ export class Raft {
   }
 
   /**
-   * Proposes a change of membership. Returns undefined if it was appended, or a text that says why
-   * it is refused.
+   * Proposes a membership change. Returns undefined if it was appended, or a message explaining why
+   * it was rejected.
    *
-   * Only a leader can do this, for one change at a time, and only once it has committed an entry
-   * of its own term. A change of voters goes through a joint configuration, which ends by itself.
-   * The caller decides whether a learner has caught up far enough to become a voter.
+   * Only a leader that has committed an entry in its term can do this, and only one change at a
+   * time. A change of voters goes through a joint configuration, which ends automatically. The
+   * caller decides whether a learner has caught up enough to be promoted.
    */
   proposeConfiguration(change: ConfigurationChange): string | undefined {
     return this.#configurationRefusal() ?? this.#appendChange(changeConfiguration(this.#state.configuration, change));
   }
 
-  /**
-   * Proposes new addresses for one member, under the same conditions. Voters and learners stay as
-   * they are.
-   */
+  /** Proposes new addresses for one member, under the same conditions. Voters and learners are unchanged. */
   proposeAddresses(id: MemberId, change: AddressChange): string | undefined {
     return this.#configurationRefusal() ?? this.#appendChange(changeAddresses(this.#state.configuration, id, change));
   }
 
   /**
-   * Proposes a higher feature level, under the same conditions. The entry itself has the new level
-   * already. The caller has made sure that all members know it.
+   * Proposes a higher feature level, under the same conditions. The entry itself already has the
+   * new level. The caller must have verified that all members support it.
    */
   proposeFeatureLevel(featureLevel: number): string | undefined {
     return this.#configurationRefusal() ?? this.#appendChange(raiseFeatureLevel(this.#state.configuration, featureLevel));
@@ -412,48 +399,48 @@ export class Raft {
   }
 
   /**
-   * Asks for a read index. A later Ready answers with the same `requestId`, which the caller must
-   * use only once. The answer comes within electionTimeoutMs. Its index is undefined if there was
-   * no leader, or if the leader could not confirm in time that it still leads.
+   * Requests a read index. Within electionTimeoutMs, a Ready delivers the result under the same
+   * `requestId`, which must not be reused. The index is undefined if there was no leader or the
+   * leader could not confirm its leadership in time.
    */
   requestRead(requestId: number): void {
     requestRead(this.#state, requestId);
   }
 
   /**
-   * Returns the monotonic time until which this member may serve reads without a round of
-   * heartbeats. Returns 0 if it holds no leader lease.
+   * Returns the monotonic time until which this member may serve reads without a heartbeat round,
+   * or 0 if it holds no leader lease.
    */
   leaseUntil(): number {
     return leaseUntil(this.#state);
   }
 
   /**
-   * Sets the shortest `electionTimeoutMs` among the other members. They keep to their leader for
-   * at least that long, so the leader lease may last no longer. The caller sets it before any of
-   * them can confirm a round. A lease that is already confirmed becomes shorter too.
+   * Sets the shortest `electionTimeoutMs` among the peers. They are guaranteed to stick to their
+   * leader only that long, so it caps the leader lease, including one that is already confirmed.
+   * The caller must set it before any peer can confirm a round.
    */
   boundLease(stickinessMsMin: number): void {
     this.#state.lease.stickinessMsMin = stickinessMsMin;
   }
 
-  /** Bounds the bytes of the entries that are held back for a member that the quorum does not need. */
+  /** Limits the size of the entries held back for a member that is not needed for the quorum. */
   boundHeld(bytesMax: number): void {
     this.#state.heldBytesMax = bytesMax;
   }
 
   /**
-   * Hands leadership to a voter, or with `undefined` to the voter whose log is furthest. Returns a
-   * text that says why it is refused, or undefined if it has begun. Whether it worked shows in
-   * `leader`.
+   * Transfers leadership to a voter or, given `undefined`, to the most up-to-date voter. Returns
+   * undefined if the transfer has started, or a message explaining why it was rejected. `leader`
+   * shows whether it succeeded.
    */
   transferLeadership(to: MemberId | undefined): string | undefined {
     return transferLeadership(this.#state, to);
   }
 
   /**
-   * Notes that the write of a Ready is on disk. It is called for each Ready that had entries, with
-   * the last of them, before or after `messagesAfterPersist` are sent.
+   * Reports that a Ready's write is persisted. Call it with the last entry of every Ready that had
+   * entries, either before or after sending `messagesAfterPersist`.
    */
   onPersisted(persisted: PersistedTo): void {
     const state = this.#state;
@@ -463,8 +450,8 @@ export class Raft {
   }
 
   /**
-   * Tells whether onPersisted() should be called at once. If not, it would commit nothing and
-   * concerns no committed entry, so it may wait for the next turn.
+   * Whether onPersisted() should be called immediately. If not, the call would neither commit
+   * anything nor involve a committed entry, so it can wait for the next iteration.
    */
   get awaitsDisk(): boolean {
     const { role, commitIndex, log, progress, configuration, id } = this.#state;
@@ -474,31 +461,31 @@ export class Raft {
     return isSoleVoter(configuration, id);
   }
 
-  /** Notes that the vote of a Ready is on disk. Only then does a candidate count its own vote. */
+  /** Reports that a Ready's vote is persisted. Only then does a candidate count its own vote. */
   onVotePersisted(vote: Vote): void {
     this.#state.onVotePersisted(vote);
     onOwnVotePersisted(this.#state);
   }
 
   /**
-   * Answers a LogRead. If `entries` is empty, they could not be read, and the follower gets a
+   * Completes a LogRead. Empty `entries` means that they could not be read, so the follower gets a
    * snapshot.
    */
   onLogRead(to: MemberId, from: number, entries: readonly Entry[]): void {
     onLogRead(this.#state, to, from, entries);
   }
 
-  /** Answers a SnapshotSend. `result` is undefined if the snapshot could not be sent. */
+  /** Completes a SnapshotSend. `result` is undefined if the snapshot could not be sent. */
   onSnapshotSent(to: MemberId, result: { readonly lastIncludedIndex: number } | undefined): void {
     onSnapshotSent(this.#state, to, result?.lastIncludedIndex);
   }
 
   /**
-   * Asks whether a snapshot from the leader may be installed. It is called when all of its bytes
-   * have arrived, just before the log on disk names it.
+   * Checks whether a snapshot from the leader may be installed. Call it once the snapshot has been
+   * fully received, just before making the log on disk reference it.
    *
-   * Returns undefined if the snapshot is no longer wanted. Otherwise `resetLog` says whether the
-   * log must be removed. From then on nothing enters the log until onSnapshotInstalled() or
+   * Returns undefined if the snapshot is no longer needed. Otherwise `resetLog` indicates whether
+   * the log must be discarded, and nothing is appended until onSnapshotInstalled() or
    * abandonSnapshotInstall() is called.
    */
   beginSnapshotInstall(meta: SnapshotMeta): { readonly resetLog: boolean } | undefined {
@@ -510,42 +497,41 @@ export class Raft {
   }
 
   /**
-   * Notes that the snapshot is installed: it is on disk, the log on disk names it, and the state
-   * machine has its state.
+   * Reports that the snapshot is installed: it is on disk, the log on disk references it, and the
+   * state machine has been restored from it.
    */
   onSnapshotInstalled(meta: SnapshotMeta, logReset: boolean): void {
     onSnapshotInstalled(this.#state, meta, logReset);
   }
 
-  /** Notes that the link to this member went down or came up. */
+  /** Reports that the connection to this peer went down or came up. */
   onUnreachable(peer: MemberId): void {
     onUnreachable(this.#state, peer);
   }
 
-  /** Does the same for a link that has broken. If it led to the leader, the election comes early. */
+  /** Like onUnreachable(), for a broken connection. If the peer was the leader, the election starts early. */
   onLinkBroken(peer: MemberId): void {
     onUnreachable(this.#state, peer);
     hastenElectionTimer(this.#state, peer);
   }
 
   /**
-   * Notes that the entries up to this index are applied. Those that are on disk too may now leave
-   * memory.
+   * Reports that the entries through this index have been applied. Those that are also persisted
+   * may now be evicted from memory.
    */
   onApplied(index: number): void {
     const state = this.#state;
     state.appliedIndex = Math.max(state.appliedIndex, Math.min(index, state.commitIndex));
     const bytesMax = state.limits.entriesInMemoryBytesMax;
     state.log.release(state.appliedIndex, bytesMax);
-    // Entries that every member has are removed from memory soon, and are read from the disk if a
-    // member needs them after all. Memory that is freed early costs the garbage collector the
-    // least.
+    // Evict entries that every member has early, and read them from disk if one is needed after
+    // all. Short-lived memory is cheapest for the garbage collector.
     let matched = state.appliedIndex;
     for (const progress of state.progress.values()) matched = Math.min(matched, progress.matchIndex);
     state.log.release(matched, Math.min(bytesMax, MATCHED_ENTRIES_BYTES_MAX));
   }
 
-  /** Notes that the log on disk begins behind this index. */
+  /** Reports that the log on disk now starts after this index. */
   onDiscarded(through: number): void {
     const { log, configurations } = this.#state;
     if (through < log.firstIndex) return;
@@ -556,35 +542,29 @@ export class Raft {
   }
 
   /**
-   * Returns entries in memory from `from` to at most `through`. It stops before it would pass
-   * `bytesMax`, but always returns the first entry. An empty result means that the caller has to
-   * read the disk.
+   * Returns in-memory entries from `from` to at most `through`, limited to `bytesMax` but always
+   * including the first entry. An empty result means that the caller must read from disk.
    */
   entries(from: number, through: number, bytesMax: number): readonly Entry[] {
     return this.#state.log.slice(from, through, bytesMax);
   }
 
-  /** Returns the term of an index, or undefined if the log does not know it. */
+  /** Returns the term of an index, or undefined if it is outside the log. */
   termAt(index: number): number | undefined {
     return this.#state.log.termAt(index);
   }
 
-  /**
-   * Returns the configuration that was in force at an index. A snapshot as of that index carries
-   * it.
-   */
+  /** Returns the configuration in effect at an index, which a snapshot at that index must carry. */
   configurationAt(index: number): Configuration {
     return this.#state.configurations.at(index);
   }
 
-  /**
-   * Returns how far every other member is. The result is empty unless this member is the leader.
-   */
+  /** Returns the replication progress of every peer. Empty unless this member is the leader. */
   progress(): readonly MemberProgress[] {
     return [...this.#state.progress.keys()].map((id) => this.progressOf(id)!);
   }
 
-  /** Returns how far this member is, or undefined if progress() does not have it. */
+  /** Returns one peer's progress, or undefined if progress() does not include it. */
   progressOf(id: MemberId): MemberProgress | undefined {
     const progress = this.#state.progress.get(id);
     if (progress === undefined) return undefined;
@@ -592,25 +572,27 @@ export class Raft {
     return { id, matchIndex, nextIndex, state, active: wasHeardLately(this.#state, progress) };
   }
 
-  /** The last round of heartbeats that this member has sent. */
+  /** The last heartbeat round that this member sent. */
   get round(): number {
     return this.#state.round;
   }
 
-  /** Tells whether the member is this leader, or has answered a later round of its heartbeats. */
+  /**
+   * Returns whether the member is this leader itself or has acknowledged a heartbeat round later
+   * than `round`.
+   */
   hasAnsweredAfter(id: MemberId, round: number): boolean {
     return id === this.id || (this.#state.progress.get(id)?.roundConfirmed ?? 0) > round;
   }
 
-  /** Returns the reading of the lease clock that an entry proposed now would carry. */
+  /** Returns the lease clock reading that an entry proposed now would carry. */
   leaseClock(): number {
     return this.#state.leaseClock.now(this.#state.now);
   }
 
   /**
-   * Returns how the leader's lease clock relates to the monotonic clock of this machine. The
-   * caller stores it and passes it to the next start of this member. It is undefined on other
-   * roles.
+   * Returns a mark that relates the leader's lease clock to this machine's monotonic clock, or
+   * undefined in other roles. The caller stores it and passes it in at the member's next start.
    */
   clockMark(): ClockMark | undefined {
     const { role, term, machineTime } = this.#state;
@@ -618,8 +600,8 @@ export class Raft {
   }
 
   /**
-   * Tells whether takeReady() has something to return. It is called at the end of a turn, because
-   * it makes the messages from what the turn has gathered.
+   * Returns whether takeReady() has any work. Call it at the end of an iteration, because it
+   * generates the messages for that iteration's input.
    */
   hasReady(): boolean {
     const state = this.#state;
@@ -636,7 +618,7 @@ export class Raft {
     );
   }
 
-  /** Returns what the caller has to do, at the end of a turn. The arrays belong to the caller. */
+  /** Returns the caller's work at the end of an iteration. The caller owns the arrays. */
   takeReady(): Ready {
     const state = this.#state;
     this.#flush();
@@ -660,8 +642,8 @@ export class Raft {
   }
 
   /**
-   * Makes the messages that the turn has led to. Rounds of heartbeats go before appends, because
-   * they are small and reads wait for them.
+   * Generates the iteration's messages. Heartbeat rounds go before appends because they are small
+   * and reads are waiting for them.
    */
   #flush(): void {
     const state = this.#state;

@@ -1,14 +1,14 @@
 /**
- * Linearizable reads without a log entry (thesis 6.4, Raft 8).
+ * ReadIndex: linearizable reads without a log entry (thesis 6.4, Raft 8).
  *
- * The leader notes its commit index and then asks a quorum whether it still leads. If the quorum
- * confirms, a read at that index sees everything that was committed before the read was asked for.
- * All reads of a turn share one round of heartbeats, which is sent after the reads came in. A
- * follower asks the leader for an index once in a turn, for all its reads together.
+ * The leader records its commit index and then confirms its leadership with a quorum. Once it is
+ * confirmed, a read at that index sees everything that was committed before the read was requested.
+ * All reads in an iteration share one heartbeat round, sent after they arrived. Likewise, a
+ * follower requests one index per iteration for all of its reads.
  *
- * A read waits until there is a leader that has committed an entry of its own term. Every read is
- * answered within electionTimeoutMs; if no index was found by then, the answer is undefined. The
- * caller serves the read once the index is applied.
+ * A read waits until there is a leader that has committed an entry in its term. Every request
+ * completes within electionTimeoutMs, with undefined if no index was obtained by then. The caller
+ * serves the read once the index has been applied.
  */
 import type { MemberId } from "./configuration.ts";
 import { onRoundConfirmed } from "./leader-lease.ts";
@@ -17,20 +17,20 @@ import { PENDING_READS_MAX } from "./options.ts";
 import { agreedValue } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
 
-/** Reads that came in at the same time. */
+/** Reads that arrived at the same time. */
 interface ReadBatch {
   readonly askedAt: number;
-  /** The reads of this member, by the numbers that the caller gave them. */
+  /** Local reads, by the caller's request IDs. */
   readonly own: number[];
-  /** The reads of other members. */
+  /** Reads forwarded by peers. */
   readonly remote: { readonly from: MemberId; readonly requestId: number }[];
 }
 
-/** A round of heartbeats that no quorum has confirmed yet. */
+/** A heartbeat round that a quorum has not confirmed yet. */
 interface Round {
   readonly round: number;
   readonly sentAt: number;
-  /** The commit index at the time when the round was sent. */
+  /** The commit index when the round was sent. */
   readonly index: number;
   readonly batches: readonly ReadBatch[];
 }
@@ -43,8 +43,8 @@ interface Forward {
 const NO_BATCHES: readonly ReadBatch[] = [];
 
 /**
- * The reads that wait. They wait in one of three stages, each with the oldest first: for a leader,
- * for the confirmation of a round, or for the leader's answer.
+ * Pending reads, in three FIFO stages: waiting for a leader, for a round to be confirmed, or for
+ * the leader's response.
  */
 export class ReadQueue {
   waiting: ReadBatch[] = [];
@@ -53,8 +53,8 @@ export class ReadQueue {
   /** The number of reads in all stages, at most PENDING_READS_MAX. */
   count = 0;
   /**
-   * The id of the next question to the leader. It begins at a random number, so that a late reply
-   * to a question from before a restart does not answer a new one.
+   * The ID of the next request to the leader. It starts at a random number so that a late reply to
+   * a request from before a restart cannot match a new one.
    */
   nextForwardId: number;
 
@@ -63,7 +63,7 @@ export class ReadQueue {
   }
 }
 
-/** Takes in a read of this member. If too many reads wait, it is answered with undefined. */
+/** Enqueues a local read. If too many reads are pending, it completes with undefined. */
 export function requestRead(state: RaftState, requestId: number): void {
   const { reads } = state;
   if (reads.count >= PENDING_READS_MAX) {
@@ -75,10 +75,7 @@ export function requestRead(state: RaftState, requestId: number): void {
   state.flushNeeded = true;
 }
 
-/**
- * Takes in a read of another member. Only a leader does. Others ignore the request, and the member
- * asks again.
- */
+/** Enqueues a read forwarded by a peer. A non-leader ignores the request, and the peer retries. */
 export function onReadIndex(state: RaftState, message: ReadIndex): void {
   const { reads } = state;
   if (state.role !== "leader" || reads.count >= PENDING_READS_MAX || !Number.isSafeInteger(message.requestId)) return;
@@ -89,7 +86,7 @@ export function onReadIndex(state: RaftState, message: ReadIndex): void {
   state.flushNeeded = true;
 }
 
-/** Answers this member's reads for which the leader has sent an index. */
+/** Completes the local reads for which the leader has returned an index. */
 export function onReadIndexReply(state: RaftState, message: ReadIndexReply): void {
   const forward = state.reads.forwards.get(message.requestId);
   if (forward === undefined || message.from !== state.leader || !Number.isSafeInteger(message.index)) return;
@@ -97,7 +94,7 @@ export function onReadIndexReply(state: RaftState, message: ReadIndexReply): voi
   answer(state, forward.batches, message.index);
 }
 
-/** Sends what can be sent for the reads that wait. It is called once in a turn. */
+/** Starts a round for the waiting reads, or forwards them to the leader. Called once per iteration. */
 export function flushReads(state: RaftState): void {
   const { reads } = state;
   if (reads.waiting.length === 0) return;
@@ -115,10 +112,7 @@ export function flushReads(state: RaftState): void {
   }
 }
 
-/**
- * Sends a heartbeat to every member. The reads in `batches` are answered when a quorum has
- * confirmed it.
- */
+/** Broadcasts a heartbeat. The reads in `batches` complete once a quorum has confirmed it. */
 export function startRound(state: RaftState, batches: readonly ReadBatch[] = NO_BATCHES): void {
   const { reads, now, id: from, term } = state;
   const round = ++state.round;
@@ -133,7 +127,7 @@ export function startRound(state: RaftState, batches: readonly ReadBatch[] = NO_
   confirmRounds(state);
 }
 
-/** Answers the reads of every round that a quorum has confirmed. */
+/** Completes the reads of every round that a quorum has confirmed. */
 export function confirmRounds(state: RaftState): void {
   const { rounds } = state.reads;
   if (rounds.length === 0) return;
@@ -150,7 +144,7 @@ export function confirmRounds(state: RaftState): void {
   if (count > 0) rounds.splice(0, count);
 }
 
-/** Gives up the reads that have waited for an election timeout. */
+/** Fails the reads that have waited for an election timeout. */
 export function expireReads(state: RaftState): void {
   const { reads, now } = state;
   const before = now - state.timing.electionTimeoutMs;
@@ -166,7 +160,7 @@ export function expireReads(state: RaftState): void {
   }
 }
 
-/** Returns the time at which expireReads() has something to do next. */
+/** Returns the next time at which expireReads() has work to do. */
 export function readDeadline(state: RaftState): number {
   const { reads, timing } = state;
   let askedAt = Number.POSITIVE_INFINITY;
@@ -180,8 +174,8 @@ export function readDeadline(state: RaftState): number {
 }
 
 /**
- * Handles a change of role or leader. The reads that were under way are answered with undefined.
- * This member's own reads for which nothing was sent yet keep waiting.
+ * Handles a change of role or leader. In-flight reads complete with undefined, while local reads
+ * for which nothing has been sent yet keep waiting.
  */
 export function failReadsUnderWay(state: RaftState): void {
   const { reads } = state;
@@ -211,10 +205,7 @@ function oldest(round: Round): number {
   return round.batches[0]?.askedAt ?? round.sentAt;
 }
 
-/**
- * Answers reads. An undefined index is told only to this member's own reads. Other members wait
- * for their own deadline.
- */
+/** Completes reads. An undefined index is reported only to local reads, and peers are left to time out. */
 function answer(state: RaftState, batches: readonly ReadBatch[], index: number | undefined): void {
   for (const batch of batches) {
     for (const requestId of batch.own) state.readStates.push({ requestId, index });

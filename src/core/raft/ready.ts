@@ -1,32 +1,31 @@
 /**
- * A Ready says what the caller has to do after a turn of Raft. The order is what keeps it safe:
+ * A Ready describes the work that the caller must do after an iteration of Raft. Safety depends on
+ * this order:
  *
- * 1. `messages` may be sent at once. They promise nothing about this member's disk.
- * 2. `vote` and `entries` go to the log in one write. The writes are made in the order in which
- *    the Readies were taken.
- * 3. When that write is on disk, and so every earlier one, `messagesAfterPersist` are sent, and
- *    Raft is told with onPersisted() and onVotePersisted().
- * 4. Entries up to `commitIndex` may be applied at any time, even if this member's own disk does
- *    not have them yet.
+ * 1. `messages` may be sent immediately, since they promise nothing about this member's disk.
+ * 2. `vote` and `entries` are written to the log in a single write. Writes must be issued in the
+ *    order in which the Readies were taken.
+ * 3. Once that write, and thus every earlier one, is durable, send `messagesAfterPersist` and call
+ *    onPersisted() and onVotePersisted().
+ * 4. Entries up to `commitIndex` may be applied at any time, even before this member has persisted
+ *    them.
  */
 import type { MemberId } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
 import type { Message, SnapshotMeta } from "./message.ts";
 
-/** The term and the vote that a member must not forget (Raft figure 2). */
+/** The term and vote, which a member must persist (Raft figure 2). */
 export interface Vote {
   readonly term: number;
   readonly votedFor: MemberId | undefined;
 }
 
-/**
- * The role of a member. A preCandidate asks whether it could win before it campaigns (thesis 9.6).
- */
+/** A member's role. A preCandidate checks whether it could win before it campaigns (thesis 9.6). */
 export type Role = "follower" | "preCandidate" | "candidate" | "leader";
 
 /**
- * Answers the read that was asked for with this id. The read may be served once `index` is
- * applied. If `index` is undefined, no leader could answer; the caller may ask again.
+ * The result of the read request with this ID. The read may be served once `index` has been
+ * applied. If `index` is undefined, no leader responded, and the caller may retry.
  */
 export interface ReadState {
   readonly requestId: number;
@@ -34,38 +33,38 @@ export interface ReadState {
 }
 
 /**
- * Asks for entries that a lagging follower needs and that are no longer in memory. The caller
- * answers with onLogRead().
+ * A request to read entries that a lagging follower needs but that are no longer in memory. The
+ * caller responds with onLogRead().
  */
 export interface LogRead {
   readonly to: MemberId;
-  /** The first and the last index that are wanted. */
+  /** The requested index range, inclusive. */
   readonly from: number;
   readonly through: number;
   readonly bytesMax: number;
 }
 
 /**
- * Asks the caller to send its latest snapshot to a follower that needs entries which the log no
- * longer has. The caller answers with onSnapshotSent().
+ * A request to send the latest snapshot to a follower that needs entries that the log has
+ * discarded. The caller responds with onSnapshotSent().
  */
 export interface SnapshotSend {
   readonly to: MemberId;
 }
 
-/** Reports a follower that no longer has entries that it acknowledged. They are sent again. */
+/** Reports a follower that has lost entries that it had acknowledged. They will be resent. */
 export interface LostTail {
   readonly member: MemberId;
   readonly acknowledgedIndex: number;
 }
 
-/** The work that a turn has led to. The order above applies. */
+/** The work produced by one iteration, to be done in the order described above. */
 export interface Ready {
-  /** The term and the vote, if one of them changed since the last Ready. */
+  /** The term and vote, if either changed since the last Ready. */
   readonly vote: Vote | undefined;
   /**
-   * The entries to write, without a gap. The first may replace an entry that an earlier Ready
-   * appended. It then replaces everything behind it too.
+   * Contiguous entries to write. The first may overwrite an entry from an earlier Ready, which also
+   * discards everything after that entry.
    */
   readonly entries: readonly Entry[];
   readonly messages: readonly Message[];
@@ -77,39 +76,36 @@ export interface Ready {
 }
 
 /**
- * The last entry of a write that is on this member's disk. It is ignored if the log holds another
- * term at this index by then.
+ * The last entry of a write that this member has persisted. Ignored if the log has a different term
+ * at this index by then.
  */
 export interface PersistedTo {
   readonly index: number;
   readonly term: number;
 }
 
-/** Describes the log that a member finds when it starts. */
+/** The log that a member recovers at startup. */
 export interface RecoveredLog {
   readonly vote: Vote;
   /**
-   * The state that the member starts from: its newest snapshot, or the founding of the cluster. It
-   * is committed, so it is never truncated.
+   * The state that the member starts from: its newest snapshot or the cluster's bootstrap state. It
+   * is committed and therefore never truncated.
    */
   readonly base: SnapshotMeta;
   /**
-   * The first entry that can still be read. It is at most base.lastIncludedIndex + 1, and lower if
-   * entries before the snapshot were kept for other members.
+   * The first readable entry. At most base.lastIncludedIndex + 1, and lower if entries before the
+   * snapshot were retained for other members.
    */
   readonly firstIndex: number;
   /** The last entry of the log. It is at least base.lastIncludedIndex. */
   readonly lastIndex: number;
   /**
-   * Runs of equal term. Each holds from its index up to the next run's. They ascend, and the first
-   * covers firstIndex - 1.
+   * Runs of equal terms in ascending order, each extending from its index to the next run's. The
+   * first covers firstIndex - 1.
    */
   readonly terms: readonly { readonly index: number; readonly term: number }[];
-  /** All configuration entries above the base, in ascending order. */
+  /** All configuration entries after the base, in ascending order. */
   readonly configurationEntries: readonly Entry[];
-  /**
-   * The last entries of the log, without a gap up to lastIndex. The reader of the log decides how
-   * many it keeps.
-   */
+  /** A contiguous suffix of the log that ends at lastIndex. The log reader decides how long it is. */
   readonly tail: readonly Entry[];
 }

@@ -1,4 +1,4 @@
-/** A follower whose disk has lost entries that it acknowledged, for example after a rollback of its volume. */
+/** Tests a follower whose disk has lost acknowledged entries, for example after a volume rollback. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { commandEntry, idOf, TestCluster, textOf, TIMING } from "./test/cluster.ts";

@@ -1,11 +1,14 @@
-/** Members that the quorum does not need get their entries a little later, and several at once. */
+/** Members that the quorum does not need receive their entries slightly later, in batches. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { configurationOfLetters, idOf, letterOf, TestCluster, TIMING, type TestMember } from "./test/cluster.ts";
 
 const BATCH_DELAY_MS = 4;
 
-/** Returns a leader that has just sent an entry to all members. `write` returns who is sent the next one. */
+/**
+ * Returns a leader that has just sent an entry to all members. `write` returns the recipients of
+ * the next one.
+ */
 function writing(voters: string, learners = ""): { cluster: TestCluster; leader: TestMember; write: () => string } {
   const timing = { ...TIMING, batchDelayMs: BATCH_DELAY_MS };
   const cluster = new TestCluster({
@@ -33,7 +36,7 @@ for (const [voters, learners, quick] of [
   ["ABC", "D", "B"],
   ["A", "B", ""],
 ] as const) {
-  test(`the voters ${voters} commit at once, and their other members and learners "${learners}" follow after the delay`, () => {
+  test(`the voters ${voters} commit immediately, and the remaining voters and learners "${learners}" follow after the delay`, () => {
     const { cluster, leader, write } = writing(voters, learners);
     assert.deepEqual([write(), write()], [quick, quick]);
     assert.equal(leader.raft.commitIndex, leader.raft.lastIndex);
@@ -45,7 +48,7 @@ for (const [voters, learners, quick] of [
   });
 }
 
-test("if the quick member fails, one write waits for the delay, and then the other one is the quick member", () => {
+test("if the fast member fails, one write waits for the delay, and then the other member takes its place", () => {
   const { cluster, leader, write } = writing("ABC");
   cluster.member("B").crash();
   write();
@@ -56,7 +59,7 @@ test("if the quick member fails, one write waits for the delay, and then the oth
   assert.equal(leader.raft.commitIndex, leader.raft.lastIndex);
 });
 
-test("a member gets everything at once when it asks for a read index, or waits for a commit", () => {
+test("a member gets all held entries immediately when it requests a read index or awaits a commit", () => {
   for (const way of ["read", "commit"]) {
     const { cluster, leader, write } = writing("ABC");
     write();
@@ -84,7 +87,7 @@ test("nothing is held back while the leader's own disk lags", () => {
   assert.equal(leader.raft.persistedIndex, leader.raft.lastIndex - 2);
 });
 
-test("a transfer of leadership does not wait for the delay", () => {
+test("a leadership transfer does not wait for the delay", () => {
   const { cluster, leader, write } = writing("ABC");
   write();
   assert.equal(leader.raft.transferLeadership(idOf("C")), undefined);
@@ -93,7 +96,7 @@ test("a transfer of leadership does not wait for the delay", () => {
   assert.equal(cluster.member("C").raft.role, "leader");
 });
 
-test("a leader awaits its own disk only once a follower has acknowledged, and a follower only for what is committed", () => {
+test("a leader awaits its disk only once a follower has acknowledged, and a follower only for committed entries", () => {
   const { cluster, leader } = writing("ABC");
   const [b, c] = [cluster.member("B"), cluster.member("C")];
   const deliver = (): void => {
@@ -115,7 +118,7 @@ test("a leader awaits its own disk only once a follower has acknowledged, and a 
   assert.equal(b.raft.awaitsDisk, true, "B has heard of the commit, and its store waits for its log");
 });
 
-test("followers hear at once of the commit of a write that follows a pause, but not of the next one", () => {
+test("followers learn immediately of the first commit after an idle period, but not of the next", () => {
   const { cluster, leader, write } = writing("ABC");
   const lags = (): number[] => ["B", "C"].map((letter) => leader.raft.commitIndex - cluster.member(letter).raft.commitIndex);
   cluster.advance(20);
@@ -126,7 +129,7 @@ test("followers hear at once of the commit of a write that follows a pause, but 
   assert.deepEqual(lags(), [1, 1]);
 });
 
-test("no more entries are held back than the bound on their bytes allows", () => {
+test("held-back entries never exceed their byte limit", () => {
   const { leader, write } = writing("ABC");
   const bytes = leader.raft.entries(leader.raft.lastIndex, leader.raft.lastIndex, 1)[0]!.record.byteLength;
   leader.raft.boundHeld(2 * bytes);

@@ -1,7 +1,7 @@
 /**
- * The leader's half of log replication (Raft 5.3): what it sends to which member and when, and
- * what it learns from the answers. Entries that came in during a turn leave together at its end.
- * The follower's half is in follower.ts, and commitment in commit.ts.
+ * The leader side of log replication (Raft 5.3): what to send to each member and when, and how to
+ * handle the responses. Entries proposed during an iteration are sent together at its end. The
+ * follower side is in follower.ts, and commitment is in commit.ts.
  */
 import { COMMIT_DELAY_MS } from "./options.ts";
 import { advanceCommit } from "./commit.ts";
@@ -15,36 +15,36 @@ import { continueTransfer } from "./transfer.ts";
 import { isJoint } from "./membership.ts";
 
 const NO_ENTRIES: readonly Entry[] = [];
-/** A member that has not answered for so long is probably not running. */
+/** A member that has not responded for this long is probably down. */
 const SILENT_MS = 30_000;
-/** Entries that come so long after the last ones count as a single write, and not as part of a stream. */
+/** Entries that follow this much idle time count as an isolated write rather than part of a stream. */
 const PAUSE_MS = 20;
 
-/** Sends every member the entries that it lacks, as far as the bounds allow. */
+/** Sends every member the entries that it lacks, subject to flow control. */
 export function flushReplication(state: RaftState): void {
   if (state.role !== "leader") return;
   for (const progress of state.progress.values()) sendTo(state, progress);
 }
 
 /**
- * Sends lost messages again. It runs once in each heartbeat interval. It repeats probes, and it
- * asks after appends that nobody has answered.
+ * Recovers from lost messages by repeating probes and following up on unacknowledged appends. Runs
+ * once per heartbeat interval.
  */
 export function retryReplication(state: RaftState): void {
   for (const progress of state.progress.values()) {
     progress.paused = false;
     if (progress.state !== "replicate" || progress.nextIndex === progress.matchIndex + 1) continue;
     if (state.now - progress.advancedAt < state.timing.heartbeatMs) continue;
-    // An empty append asks the follower for its place. If an earlier append was lost, the follower
-    // refuses, and the leader looks for the place again. If the log was discarded up to there
-    // meanwhile, the question cannot be asked, so the search begins at once.
+    // An empty append checks the follower's position: if an earlier append was lost, the follower
+    // rejects it and the leader returns to probing. If the log has since been discarded past that
+    // position, the check is impossible, so start probing immediately.
     if (state.log.termAt(progress.nextIndex - 1) === undefined) progress.becomeProbe(progress.matchIndex + 1);
     else sendAppend(state, progress, NO_ENTRIES);
   }
   state.flushNeeded = true;
 }
 
-/** Learns from a follower's answer how far its log agrees with this one. */
+/** Updates a follower's progress from its response to an append. */
 export function onAppendEntriesReply(state: RaftState, message: AppendEntriesReply): void {
   const progress = heardFrom(state, message.from);
   if (progress === undefined) return;
@@ -52,7 +52,7 @@ export function onAppendEntriesReply(state: RaftState, message: AppendEntriesRep
   else onRefused(state, progress, message);
 }
 
-/** Notes that a member has confirmed a round of heartbeats. */
+/** Records that a member has confirmed a heartbeat round. */
 export function onHeartbeatReply(state: RaftState, message: HeartbeatReply): void {
   const progress = heardFrom(state, message.from);
   if (progress === undefined || !(message.round <= state.round) || message.round <= progress.roundConfirmed) return;
@@ -60,15 +60,15 @@ export function onHeartbeatReply(state: RaftState, message: HeartbeatReply): voi
   confirmRounds(state);
 }
 
-/** Takes the disk's answer to a LogRead. `entries` is empty if they could not be read. */
+/** Handles the result of a LogRead. `entries` is empty if they could not be read. */
 export function onLogRead(state: RaftState, to: MemberId, from: number, entries: readonly Entry[]): void {
   const progress = state.progress.get(to);
   if (state.role !== "leader" || progress === undefined || progress.logReadFrom !== from) return;
   progress.logReadFrom = 0;
   state.flushNeeded = true;
   if (progress.nextIndex !== from || progress.state === "snapshot") return;
-  // The log may have changed since the disk was asked. Only entries that the log still holds are
-  // sent.
+  // The log may have changed since the read was issued, so send only the entries that it still
+  // contains.
   const held = entries.findIndex((entry, i) => entry.index !== from + i || state.log.termAt(entry.index) !== entry.term);
   const sendable = held === -1 ? entries : entries.slice(0, held);
   if (sendable.length === 0) askForSnapshot(state, progress);
@@ -76,8 +76,8 @@ export function onLogRead(state: RaftState, to: MemberId, from: number, entries:
 }
 
 /**
- * Notes that a snapshot was sent, or with `undefined` that it could not be. matchIndex stays as it
- * is until the follower itself acknowledges the snapshot.
+ * Records that a snapshot was sent or, given `undefined`, that sending failed. matchIndex does not
+ * change until the follower itself acknowledges the snapshot.
  */
 export function onSnapshotSent(state: RaftState, to: MemberId, lastIncludedIndex: number | undefined): void {
   const progress = state.progress.get(to);
@@ -86,29 +86,29 @@ export function onSnapshotSent(state: RaftState, to: MemberId, lastIncludedIndex
   if (progress.state !== "snapshot") return;
   const next = lastIncludedIndex === undefined ? 0 : Math.min(lastIncludedIndex, state.log.lastIndex);
   progress.becomeProbe(next + 1);
-  // After a failure, the next attempt waits for the next heartbeat.
+  // After a failure, wait for the next heartbeat before retrying.
   progress.paused = lastIncludedIndex === undefined;
   state.flushNeeded = true;
 }
 
-/** Returns the latest time at which a follower has to get entries, or hear what is committed. */
+/** Returns the next deadline for sending a follower entries or a commit index. */
 export function sendDeadline(state: RaftState): number {
   let due = Number.POSITIVE_INFINITY;
   for (const progress of state.progress.values()) due = Math.min(due, progress.commitDue, progress.entriesDue);
   return due;
 }
 
-/** Notes that a link went down or came up. Everything that was under way on it may be lost. */
+/** Handles a peer connection going down or coming up. Anything in flight on it may have been lost. */
 export function onUnreachable(state: RaftState, peer: MemberId): void {
   const progress = state.progress.get(peer);
   if (progress === undefined || progress.state === "snapshot") return;
-  // A follower in state "probe" keeps its nextIndex. Its matchIndex is not known yet, so a probe
-  // from there would ask for entries from the beginning, and so for a snapshot.
+  // A follower in state "probe" keeps its nextIndex. Its matchIndex is still unknown, so probing
+  // from there would need entries from the start of the log, and thus a snapshot.
   progress.becomeProbe(progress.state === "probe" ? progress.nextIndex : progress.matchIndex + 1);
   state.flushNeeded = true;
 }
 
-/** Tells whether the leader has heard from the member within the last election timeout. */
+/** Returns whether the leader has heard from the member within the last election timeout. */
 export function wasHeardLately({ now, timing }: RaftState, { heardAt }: Progress): boolean {
   return heardAt + timing.electionTimeoutMs > now;
 }
@@ -129,8 +129,8 @@ function onAccepted(state: RaftState, progress: Progress, index: number): void {
     progress.nextIndex = Math.max(progress.nextIndex, index + 1);
     progress.inflight.acknowledge(index);
   }
-  // A follower that waited for a snapshot can receive entries again once the log has the next one
-  // for it.
+  // A follower that was waiting for a snapshot can resume replication once the log contains its
+  // next entry.
   const found =
     progress.state === "probe"
       ? index === progress.matchIndex
@@ -173,10 +173,11 @@ function isInLog(state: RaftState, index: number): boolean {
 }
 
 /**
- * A member in state "probe" that has been silent for long gets no entries and no snapshot. Nobody
- * may be there, and a cluster may have sixty such members. An empty append once in each heartbeat
- * interval is enough to hear from it again. At first it gets entries, because a member whose disk
- * hangs cannot answer either, and its callers wait for them.
+ * A member in state "probe" that has been silent for a long time gets no entries and no snapshot,
+ * because it may not be running and a cluster can have sixty such members. One empty append per
+ * heartbeat interval is enough to detect its return. A member that has been silent only briefly
+ * still gets entries, because one with a stalled disk cannot respond either, and its callers are
+ * waiting for them.
  */
 function sendTo(state: RaftState, progress: Progress): void {
   const { log, limits } = state;
@@ -189,7 +190,7 @@ function sendTo(state: RaftState, progress: Progress): void {
     return;
   }
   const isSilent = progress.state === "probe" && progress.heardAt + SILENT_MS <= state.now;
-  // The bounds on messages in flight bound this loop too.
+  // The in-flight limits also bound this loop.
   while (!isSilent && !progress.paused && progress.logReadFrom === 0 && !progress.inflight.full) {
     if (!isInLog(state, progress.nextIndex) || log.termAt(progress.nextIndex - 1) === undefined) {
       askForSnapshot(state, progress);
@@ -206,8 +207,8 @@ function sendTo(state: RaftState, progress: Progress): void {
     sendEntries(state, progress, entries);
   }
   if (progress.state === "probe") {
-    // There are no entries to send, but the place where the logs agree is still to be found. An
-    // empty append asks for it.
+    // There are no entries to send, but the match point is still unknown, so probe with an empty
+    // append.
     if (!progress.paused && (isSilent || progress.nextIndex > log.lastIndex)) {
       sendAppend(state, progress, NO_ENTRIES);
       progress.paused = true;
@@ -218,19 +219,21 @@ function sendTo(state: RaftState, progress: Progress): void {
 }
 
 /**
- * Tells whether new entries may wait until more have come for this member. A commit needs only the
- * quickest members. For the others, one append and one sync can serve several rounds. With three
- * members and a write each millisecond, that saves a quarter of all work.
+ * Returns whether new entries for this member may be held back and batched with later ones. A
+ * commit needs only the fastest members, so for the others one append and one sync can cover
+ * several rounds. With three members and one write per millisecond, this saves a quarter of all
+ * work.
  *
- * The first write after a pause goes to all members at once, and so does each write for a member that
- * has callers of its own. If a quick member fails, one write waits up to batchDelayMs longer. The
- * member that acknowledges this write is ahead then, and so becomes a quick one.
+ * The first write after an idle period goes to all members immediately, as does every write for a
+ * member that has callers of its own. If a fast member fails, one write is delayed by up to
+ * batchDelayMs. The member that acknowledges that write is then ahead and becomes one of the fast
+ * ones.
  */
 function mayWait(state: RaftState, progress: Progress): boolean {
   const { now, log, configuration } = state;
   if (now >= progress.entriesSentAt + state.timing.batchDelayMs || now < progress.hurriedUntil) return false;
   if (progress.state !== "replicate" || progress.nextIndex > log.lastIndex) return false;
-  // The quorum counts on the leader's own disk, so that must keep up.
+  // The quorum then relies on the leader's own disk, which must be keeping up.
   if (state.transfer !== undefined || isJoint(configuration) || log.persistedIndex < state.commitIndex) return false;
   if (log.slice(progress.nextIndex, log.lastIndex, state.heldBytesMax).at(-1)?.index !== log.lastIndex) return false;
   if (!configuration.incoming.includes(progress.id)) return true;
@@ -240,7 +243,7 @@ function mayWait(state: RaftState, progress: Progress): boolean {
   return ahead > configuration.incoming.length / 2;
 }
 
-/** Tells whether a member has acknowledged more than another one, or the same sooner. No two are equal. */
+/** Returns whether a member has acknowledged more than another, or as much but sooner. There are no ties. */
 function isAhead(one: Progress, other: Progress): boolean {
   if (one.matchIndex !== other.matchIndex) return one.matchIndex > other.matchIndex;
   return one.advancedAt === other.advancedAt ? one.id < other.id : one.advancedAt < other.advancedAt;
@@ -264,7 +267,7 @@ function sendEntries(state: RaftState, progress: Progress, entries: readonly Ent
 function sendAppend(state: RaftState, progress: Progress, entries: readonly Entry[]): void {
   const prevLogIndex = progress.nextIndex - 1;
   const prevLogTerm = state.log.termAt(prevLogIndex);
-  // The log was discarded past this follower's place. The next flush or the next heartbeat handles
+  // The log has been discarded past this follower's position. The next flush or heartbeat handles
   // that.
   if (prevLogTerm === undefined) return;
   const { id: from, term, commitIndex } = state;
@@ -274,11 +277,12 @@ function sendAppend(state: RaftState, progress: Progress, entries: readonly Entr
 }
 
 /**
- * Tells a follower which of its entries are committed.
+ * Notifies a follower which of its entries are committed.
  *
- * While writes come in, the next append says so at no cost. So this function waits a little for
- * one, unless the write has followed a pause, or a caller of the follower waits for the commit. The
- * message asks for no reply. If it is lost, the next heartbeat says the same.
+ * Under a stream of writes, the commit index piggybacks on the next append, so this waits briefly
+ * for one, unless the write followed an idle period or one of the follower's callers is waiting for
+ * the commit. The message requests no reply. If it is lost, the next heartbeat carries the same
+ * information.
  */
 function sendCommit(state: RaftState, progress: Progress): void {
   const commitIndex = Math.min(progress.matchIndex, state.commitIndex);

@@ -1,7 +1,7 @@
 /**
- * The four roles, and how a member changes from one to another (Raft 5.1, 5.2, figure 4; thesis
- * 9.6 for the pre-candidate). Other files decide when it does. What a leader knows of its term is
- * kept here and is cleared when the role ends.
+ * The four roles and the transitions between them (Raft 5.1, 5.2, figure 4; thesis 9.6 for the
+ * pre-candidate). Other files decide when a transition happens. A leader's per-term state is
+ * maintained here and cleared when it steps down.
  */
 import { resetElectionTimer } from "./election-timer.ts";
 import { assert } from "../assert.ts";
@@ -14,10 +14,7 @@ import { isTransferTarget } from "./quorum.ts";
 import { failReadsUnderWay, startRound } from "./read-index.ts";
 import type { RaftState } from "./state.ts";
 
-/**
- * Makes this member a follower in its own term or a later one. In a later term it has not voted
- * yet.
- */
+/** Becomes a follower in the current term or a later one. A later term clears the vote. */
 export function becomeFollower(state: RaftState, term: number, leader: MemberId | undefined): void {
   if (term > state.term) state.setVote(term, undefined);
   leaveRole(state);
@@ -27,7 +24,7 @@ export function becomeFollower(state: RaftState, term: number, leader: MemberId 
   resetElectionTimer(state);
 }
 
-/** Begins to ask whether a campaign could be won. The term stays as it is. */
+/** Starts a pre-vote. The term does not change. */
 export function becomePreCandidate(state: RaftState): void {
   assert(state.role !== "leader", "a leader does not campaign");
   leaveRole(state);
@@ -37,10 +34,7 @@ export function becomePreCandidate(state: RaftState): void {
   resetElectionTimer(state);
 }
 
-/**
- * Begins a new term and votes for this member itself (Raft 5.2). That vote counts once it is on
- * disk.
- */
+/** Starts a new term and votes for this member (Raft 5.2). The vote counts once it is persisted. */
 export function becomeCandidate(state: RaftState, transfer: boolean): void {
   assert(state.role !== "leader", "a leader does not campaign");
   leaveRole(state);
@@ -51,7 +45,7 @@ export function becomeCandidate(state: RaftState, transfer: boolean): void {
   resetElectionTimer(state);
 }
 
-/** Makes a candidate that has won the leader of its term. */
+/** Makes a candidate that has won its election the leader. */
 export function becomeLeader(state: RaftState): void {
   assert(state.role === "candidate" && state.votedFor === state.id, "only a candidate that voted for itself becomes leader");
   leaveRole(state);
@@ -59,8 +53,8 @@ export function becomeLeader(state: RaftState): void {
   state.leader = state.id;
   dropLease(state);
   syncProgress(state);
-  // A leader commits no entry of an earlier term by counting (Raft 5.4.2, 8). It appends an empty
-  // entry of its own term, and the earlier ones are committed with it.
+  // A leader never commits entries from earlier terms by counting replicas (Raft 5.4.2, 8). It
+  // appends an empty entry in its own term, and committing that commits the earlier ones.
   const entry = appendOwn(state, termStartRecord(state.machineTime), "empty", undefined);
   state.termStartIndex = entry.index;
   state.retryDue = state.now + state.timing.heartbeatMs;
@@ -68,8 +62,8 @@ export function becomeLeader(state: RaftState): void {
 }
 
 /**
- * Appends an entry that the leader itself proposes (Raft 5.3). The header is written in front of
- * the payload, where the bytes lie.
+ * Appends an entry proposed by the leader itself (Raft 5.3). The header is written in place, before
+ * the payload.
  */
 export function appendOwn(
   state: RaftState,
@@ -89,8 +83,8 @@ export function appendOwn(
 }
 
 /**
- * Brings `progress` in line with the configuration. The leader sends to every other member,
- * learners included, and to nobody else.
+ * Reconciles `progress` with the configuration. The leader replicates to exactly the other members,
+ * including learners.
  */
 function syncProgress(state: RaftState): void {
   const { members } = state.configuration;

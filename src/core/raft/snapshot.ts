@@ -1,18 +1,18 @@
 /**
- * Snapshots (Raft 7), as far as the log is concerned. The caller moves the bytes and restores the
+ * The log's side of snapshot installation (Raft 7). The caller transfers the data and restores the
  * state.
  *
- * 1. The leader offers a snapshot, and `pendingSnapshot` is set. Appends may still come in, from
- *    this leader or another, and may make the snapshot useless.
- * 2. The bytes have arrived and are verified. beginSnapshotInstall() tells whether the snapshot is
- *    still ahead of this member. It also tells whether the log holds the snapshot's last entry and
- *    so can stay, or must be removed. From then on nothing enters the log, because it would be
- *    written behind the reset.
- * 3. The log on disk names the snapshot. onSnapshotInstalled() tells the leader.
+ * 1. The leader offers a snapshot, which sets `pendingSnapshot`. Appends may still arrive, from
+ *    this leader or another, and make the snapshot obsolete.
+ * 2. The data has been received and verified. beginSnapshotInstall() returns whether the snapshot
+ *    is still ahead of this member, and whether the log contains the snapshot's last entry and can
+ *    be kept or must be discarded. From then on nothing is appended, because it would be written
+ *    after the reset.
+ * 3. The log on disk references the snapshot, and onSnapshotInstalled() notifies the leader.
  *
- * A member whose state machine is wrong takes a snapshot too that is not ahead of its log. It then
- * applies the rest of its log. While it waits for the snapshot, the caller applies nothing, or the
- * snapshot would be behind what was applied.
+ * A member whose state machine has diverged also accepts a snapshot that is not ahead of its log,
+ * and then applies the rest of the log. While waiting for the snapshot, the caller must apply
+ * nothing, or the snapshot would fall behind the applied index.
  */
 import { assert } from "../assert.ts";
 import { isWellFormed } from "./configuration-codec.ts";
@@ -22,7 +22,8 @@ import { becomeFollower } from "./roles.ts";
 import type { RaftState } from "./state.ts";
 
 /**
- * Takes the leader's offer of a snapshot. If this member is already that far, it says so instead.
+ * Handles the leader's snapshot offer. If this member has already reached that index, it
+ * acknowledges its position instead.
  */
 export function onInstallSnapshot(state: RaftState, { from, snapshot }: InstallSnapshot): void {
   if (!isMeta(snapshot) || snapshot.lastIncludedTerm > state.term) return;
@@ -31,26 +32,26 @@ export function onInstallSnapshot(state: RaftState, { from, snapshot }: InstallS
   else if (!state.installingSnapshot) state.pendingSnapshot = snapshot;
 }
 
-/** Tells whether a snapshot that ends at this index would bring this member further. */
+/** Returns whether this member needs a snapshot that ends at this index. */
 export function isWanted(state: RaftState, index: number): boolean {
   return state.wantsState ? index >= state.appliedIndex : index > state.commitIndex;
 }
 
-/** Returns undefined if the snapshot is no longer wanted. */
+/** Returns undefined if the snapshot is no longer needed. */
 export function beginSnapshotInstall(state: RaftState, meta: SnapshotMeta): { readonly resetLog: boolean } | undefined {
   if (state.installingSnapshot || state.role === "leader" || !isWanted(state, meta.lastIncludedIndex)) return undefined;
   const resetLog = state.log.termAt(meta.lastIncludedIndex) !== meta.lastIncludedTerm;
-  // Entries of this turn would be written behind the reset. So the snapshot is refused now, and
-  // the leader offers it again. Committed entries behind the snapshot must never be removed.
+  // This iteration's entries would be written after the reset, so reject the snapshot for now and
+  // let the leader offer it again. Committed entries after the snapshot must never be discarded.
   if (resetLog && (state.log.hasUnsaved || meta.lastIncludedIndex < state.commitIndex)) return undefined;
   state.installingSnapshot = true;
-  // A campaign under way names the last entry of a log that is about to be replaced. So the
-  // campaign ends.
+  // Abort any campaign in progress, since it advertises the last entry of a log that is about to be
+  // replaced.
   if (state.role !== "follower") becomeFollower(state, state.term, undefined);
   return { resetLog };
 }
 
-/** Ends the installation. `logReset` tells whether the log was removed. */
+/** Completes the installation. `logReset` is whether the log was discarded. */
 export function onSnapshotInstalled(state: RaftState, meta: SnapshotMeta, logReset: boolean): void {
   const { lastIncludedIndex: index, lastIncludedTerm: term, configuration, clockMs } = meta;
   state.installingSnapshot = false;

@@ -1,7 +1,7 @@
 /**
- * The state of one member (Raft figure 2) and its outbox, from which the next Ready is made. The
- * rules that change the state are in files named for the sections of the paper. This file holds
- * what they share, and decides which messages must wait for the disk.
+ * A member's state (Raft figure 2) and the outbox from which the next Ready is built. The rules
+ * that change the state are in files named after the sections of the paper. This file holds what
+ * they share, and decides which messages must wait for the disk.
  */
 import { assert } from "../assert.ts";
 import type { Configuration, MemberId } from "./configuration.ts";
@@ -18,7 +18,6 @@ import { ReadQueue } from "./read-index.ts";
 import type { LogRead, LostTail, ReadState, Role, SnapshotSend, Vote } from "./ready.ts";
 import type { Transfer } from "./transfer.ts";
 
-/** The state of one member. */
 export class RaftState {
   readonly id: MemberId;
   readonly timing: Required<RaftTiming>;
@@ -29,66 +28,57 @@ export class RaftState {
 
   role: Role = "follower";
   leader: MemberId | undefined;
-  /** The persistent state on all servers (figure 2). */
+  /** Persistent state on all servers (figure 2). */
   term: number;
   votedFor: MemberId | undefined;
   readonly log: RaftLog;
-  /** The volatile state on all servers (figure 2). */
+  /** Volatile state on all servers (figure 2). */
   commitIndex: number;
   appliedIndex: number;
   readonly configurations: ConfigurationHistory;
   readonly election: ElectionState;
   readonly leaseClock: LeaseClock;
-  /**
-   * The origin that the monotonic clock counts from (RaftOptions.clockOrigin). It is empty if it
-   * has no name.
-   */
+  /** The name of the monotonic clock's origin (RaftOptions.clockOrigin), or empty if it has none. */
   readonly clockOrigin: string;
   readonly reads: ReadQueue;
 
-  /**
-   * The volatile state on leaders (figure 2): one element for each other member. It is empty on
-   * other roles.
-   */
+  /** Volatile state on leaders (figure 2), one item per peer. Empty in other roles. */
   readonly progress: Map<MemberId, Progress> = new Map();
   /**
-   * The index of the first entry of the leader's own term. Once it is committed, the leader knows
-   * everything that is committed (Raft 8).
+   * The index of the first entry in the leader's term. Once it is committed, the leader knows the
+   * full commit index (Raft 8).
    */
   termStartIndex = 0;
-  /**
-   * Counts the leader's rounds of heartbeats. It is never reset, so that an old reply cannot
-   * confirm a new round.
-   */
+  /** The leader's heartbeat round counter. Never reset, so that a stale reply cannot confirm a new round. */
   round = 0;
   heartbeatDue = 0;
   /**
-   * The time at which lost messages are sent again. It is separate from `heartbeatDue`, because
-   * every round of reads postpones the heartbeat and must not postpone this.
+   * When to retransmit lost messages. Separate from `heartbeatDue` because every read round
+   * postpones the heartbeat but must not postpone this.
    */
   retryDue = 0;
   readonly lease: LeaderLeaseState = new LeaderLeaseState();
   transfer: Transfer | undefined;
 
   /**
-   * The round in which this follower catches up with its leader: what was committed when it began,
-   * and whether another must follow. Undefined until the leader has said what is committed.
+   * This follower's current catch-up round: the commit index when it started, and whether another
+   * round must follow. Undefined until the leader has sent its commit index.
    */
   catchUp: { readonly index: number; readonly since: number; readonly round: number; isLate: boolean } | undefined;
-  /** Holds the commit index of the last append, or the index of the last snapshot offered. */
+  /** The commit index from the last append, or the index of the last snapshot offered. */
   offeredIndex: number | undefined;
 
-  /** A snapshot that the leader offers and that is ahead of this member. */
+  /** A snapshot offered by the leader that is ahead of this member. */
   pendingSnapshot: SnapshotMeta | undefined;
   /**
-   * It is true while the log on disk is being changed to name the snapshot. Nothing may enter the
-   * log in the meantime.
+   * True while the log on disk is being updated to reference the snapshot. Nothing may be appended
+   * in the meantime.
    */
   installingSnapshot = false;
 
   /**
-   * The data that this member has made of its log are wrong. So it wants a snapshot even if its log
-   * is as long. The log itself stays.
+   * Set if this member's state machine has diverged, so that it needs a snapshot even if its log is
+   * up to date. The log itself is kept.
    */
   wantsState = false;
 
@@ -100,9 +90,9 @@ export class RaftState {
   logReads: LogRead[] = [];
   snapshotSends: SnapshotSend[] = [];
   lostTails: LostTail[] = [];
-  /** It is true if something happened in this turn after which there may be messages to send. */
+  /** Whether this iteration may have produced messages to send. */
   flushNeeded = false;
-  /** No further entry is held back for a member once those that wait would have more bytes than this. */
+  /** Limit on the total size of the entries held back for one member. */
   heldBytesMax: number = Number.POSITIVE_INFINITY;
 
   constructor(options: RaftOptions) {
@@ -113,8 +103,8 @@ export class RaftState {
     this.random = options.random;
     this.now = now;
     this.log = new RaftLog(recovered);
-    // The first term of a newly founded log may be later than that of the recorded vote. Nobody
-    // has voted in it yet.
+    // The first term of a newly bootstrapped log may be later than that of the recorded vote. No
+    // vote has been cast in it yet.
     this.term = Math.max(recovered.vote.term, this.log.lastTerm);
     this.votedFor = this.term === recovered.vote.term ? recovered.vote.votedFor : undefined;
     this.commitIndex = recovered.base.lastIncludedIndex;
@@ -148,14 +138,14 @@ export class RaftState {
   }
 
   /**
-   * Tells whether the leader has committed an entry of its own term. It then knows everything that
-   * is committed (Raft 5.4.2, 8).
+   * Whether the leader has committed an entry in its term, and thus knows the full commit index
+   * (Raft 5.4.2, 8).
    */
   get ready(): boolean {
     return this.role === "leader" && this.commitIndex >= this.termStartIndex;
   }
 
-  /** Tells whether the current term and vote are on disk. */
+  /** Whether the current term and vote are persisted. */
   get votePersisted(): boolean {
     return this.#votePersisted;
   }
@@ -185,12 +175,12 @@ export class RaftState {
   }
 
   /**
-   * Puts a message into the outbox.
+   * Queues a message in the outbox.
    *
-   * A message waits for the disk if it reports something that must be on this member's disk. Those
-   * are votes, requests for votes (they carry the candidate's own vote), and acknowledgements. Any
-   * message that shows a term waits too, while that term is not on disk. A leader's term was on
-   * disk before it could win. A ReadIndex question promises nothing, so it never waits.
+   * A message waits for the disk if it reports state that must be durable: votes, vote requests
+   * (which imply the candidate's own vote) and acknowledgments. So does any message that carries a
+   * term that is not yet persisted. A leader's term was persisted before it could win. A ReadIndex
+   * request promises nothing, so it never waits.
    */
   send(message: Message): void {
     if (message.kind === "ReadIndex") {
@@ -206,8 +196,8 @@ export class RaftState {
   }
 
   /**
-   * Adds an entry to the log. `configuration` is the decoded payload of a configuration entry. It
-   * takes effect at once (Raft 6).
+   * Appends an entry. `configuration` is the decoded payload of a configuration entry, and takes
+   * effect immediately (Raft 6).
    */
   append(entry: Entry, configuration: Configuration | undefined): void {
     this.log.append(entry);
@@ -229,7 +219,10 @@ export class RaftState {
     this.flushNeeded = true;
   }
 
-  /** Notes that a caller of this member waits for the log. For a while, no entries are held back for it. */
+  /**
+   * Records that one of this peer's callers is waiting for the log, which temporarily stops entries
+   * from being held back for it.
+   */
   hurry(progress: Progress): void {
     progress.hurriedUntil = this.now + this.timing.heartbeatMs;
     if (progress.entriesDue < Number.POSITIVE_INFINITY) this.flushNeeded = true;
@@ -238,7 +231,7 @@ export class RaftState {
   settle(): void {
     const settled = Math.min(this.commitIndex, this.log.persistedIndex);
     this.log.settle(settled);
-    // Where applying is slow, the entries that wait for it are read from the disk again.
+    // If applying falls behind, evict the waiting entries and read them back from disk later.
     this.log.release(settled, 2 * this.limits.entriesInMemoryBytesMax);
   }
 }

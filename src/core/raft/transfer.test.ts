@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { idOf, TestCluster } from "./test/cluster.ts";
 
-test("a leader does not hand over to a member whose link has just broken", () => {
+test("a leader does not transfer leadership to a member whose connection just broke", () => {
   for (const gone of [..."BCDE"].map(idOf)) {
     const cluster = new TestCluster({ letters: "ABCDE" });
     const { raft } = cluster.elect("A");

@@ -1,9 +1,9 @@
 /**
- * Leadership transfer (thesis 3.10). The leader takes no more proposals, waits until the target
- * has its whole log, and tells the target to campaign at once.
+ * Leadership transfer (thesis 3.10). The leader stops accepting proposals, waits until the target
+ * has its entire log, and then instructs the target to campaign immediately.
  *
- * The leader gives up after an election timeout. It cannot know then whether the target will still
- * campaign. That is why the leader lease stays forfeited for the rest of the term.
+ * The leader aborts the transfer after an election timeout. It cannot know whether the target will
+ * still campaign, so the leader lease stays forfeited for the rest of the term.
  */
 import type { MemberId } from "./configuration.ts";
 import { isJoint } from "./membership.ts";
@@ -12,7 +12,7 @@ import type { Progress } from "./progress.ts";
 import { isTransferTarget } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
 
-/** A transfer that is under way. `sent` is true once the target was told to campaign. */
+/** A transfer in progress. `sent` is true once TimeoutNow has been sent to the target. */
 export interface Transfer {
   readonly to: MemberId;
   readonly deadline: number;
@@ -20,8 +20,8 @@ export interface Transfer {
 }
 
 /**
- * Begins a transfer. Returns a text that says why it is refused, or undefined if it has begun.
- * With `to` undefined, the target is the voter whose log is furthest.
+ * Starts a transfer. Returns undefined on success, or a message explaining why it was rejected. If
+ * `to` is undefined, the target is the most up-to-date voter.
  */
 export function transferLeadership(state: RaftState, to: MemberId | undefined): string | undefined {
   if (state.role !== "leader") return "this member is not the leader";
@@ -36,10 +36,7 @@ export function transferLeadership(state: RaftState, to: MemberId | undefined): 
   return undefined;
 }
 
-/**
- * Sends TimeoutNow once the target has the whole log. It is called whenever the target may have
- * caught up.
- */
+/** Sends TimeoutNow once the target has the entire log. Called whenever the target may have caught up. */
 export function continueTransfer(state: RaftState): void {
   const { transfer } = state;
   if (transfer === undefined || transfer.sent) return;
@@ -48,14 +45,14 @@ export function continueTransfer(state: RaftState): void {
   sendTimeoutNow(state, transfer.to);
 }
 
-/** Gives up a transfer that has taken an election timeout. */
+/** Aborts a transfer that has taken an election timeout. */
 export function expireTransfer(state: RaftState): void {
   if (state.transfer !== undefined && state.now >= state.transfer.deadline) state.transfer = undefined;
 }
 
 /**
- * Lets a leader that steps down tell the furthest voter to campaign, if that voter has the whole
- * log. The cluster then does not have to wait for an election timeout.
+ * When a leader steps down, instructs the most up-to-date voter to campaign if it has the entire
+ * log, so that the cluster does not have to wait for an election timeout.
  */
 export function handOver(state: RaftState): void {
   const target = furthest(state);
@@ -69,8 +66,8 @@ function sendTimeoutNow(state: RaftState, to: MemberId): void {
 }
 
 /**
- * Returns the voter with the longest log among those that the leader has heard from within an
- * election timeout. Those come last that it probes, as it does after their links have broken.
+ * Returns the voter with the longest log among those heard from within an election timeout. Voters
+ * that are being probed, as after a broken connection, rank last.
  */
 function furthest(state: RaftState): Progress | undefined {
   let best: Progress | undefined;

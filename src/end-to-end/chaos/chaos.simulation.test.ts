@@ -1,4 +1,4 @@
-/** A short run of `npm run chaos` in each kind of network. */
+/** A short `npm run chaos` run on each kind of network. */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { test, type TestContext } from "node:test";
@@ -19,19 +19,23 @@ async function runShortly(t: TestContext, options: Pick<RunOptions, "seed" | "ne
   assert.ok(write !== undefined && faults.length > 0);
   assert.ok(snapshots.begun > 0, "the member that has joined needed a snapshot");
 
-  // The same run fails if one acknowledged write is not in the data.
+  // The same run must fail if an acknowledged write is missing from the data.
   history.operations.push({ ...write, body: { kind: "put", key: "key/0", value: "lost", ttlMs: undefined } });
   assert.throws(() => checkHistory(history, changes), /an acknowledged write is not what revision/);
 }
 
-test("members that are killed, paused, cut off and changed keep all promises", { timeout, concurrency: true }, async (t) => {
-  await Promise.all([
-    t.test("behind the proxy", (inner) => runShortly(inner, { seed: 4, network: "proxy" })),
-    t.test("in network namespaces", { skip }, (inner) => runShortly(inner, { seed: 5, network: "namespaces" })),
-  ]);
-});
+test(
+  "all guarantees hold while members are killed, paused, partitioned and reconfigured",
+  { timeout, concurrency: true },
+  async (t) => {
+    await Promise.all([
+      t.test("behind the proxy", (inner) => runShortly(inner, { seed: 4, network: "proxy" })),
+      t.test("in network namespaces", { skip }, (inner) => runShortly(inner, { seed: 5, network: "namespaces" })),
+    ]);
+  },
+);
 
-test("without the tools for namespaces the program takes the proxy, says why, and prints a verdict", () => {
+test("without namespace tools, the runner falls back to the proxy, says why, and prints a verdict", () => {
   const words = [fileURLToPath(new URL("main.js", import.meta.url)), "--minutes=0", "--seconds=0", "--megabytes=0", "--seed=4"];
   const { status, stdout } = spawnSync(process.execPath, words, { env: { ...process.env, PATH: "" }, encoding: "utf8", timeout });
   assert.match(stdout, /^network: proxy \(no namespaces: .+\)\n[^]* operations [^]*\nverdict: all promises were kept\n$/);

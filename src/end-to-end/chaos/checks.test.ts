@@ -1,6 +1,6 @@
 /**
- * A small history that is right, and a version of it for each promise that the members could break.
- * The checks must find every one.
+ * A small valid history, plus one variant for each guarantee that members could violate. The checks
+ * must catch every one.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -12,7 +12,7 @@ import type { History } from "./clients.ts";
 const put = (key: string, value: string): DataEvent => ({ kind: "put", key, value, cause: undefined });
 const expiry = (key: string): DataEvent => ({ kind: "delete", key, value: "", cause: "expiry" });
 
-/** Everything that a run has recorded, but it can be changed. */
+/** A mutable version of everything that a run records. */
 interface Draft {
   readonly history: History;
   readonly changes: { revision: number; events: DataEvent[] }[];
@@ -82,9 +82,9 @@ function draft(): Draft {
 
 const check = ({ history, changes }: Draft): void => checkHistory(history, changes as readonly DataChange[]);
 
-test("a history that is right passes", () => check(draft()));
+test("a valid history passes", () => check(draft()));
 
-/** Adds a revision with one event, and for a put the call that has made it. */
+/** Adds a single-event revision and, for a put, the call that caused it. */
 function add({ history, changes }: Draft, event: DataEvent): void {
   const revision = changes.length + 2;
   changes.push({ revision, events: [event] });
@@ -98,16 +98,16 @@ const adding =
   (run: Draft): void =>
     events.forEach((event) => add(run, event));
 
-/** The tokens of the two holders are 8 and 11. */
+/** The two holders' fencing tokens are 8 and 11. */
 const HANDOVER = [put("lock/0/holder", "A"), put("lock/0/register", "A:1"), expiry("lock/0/holder"), put("lock/0/holder", "B")];
 
-test("a lock may go from one holder to the next", () => {
+test("a lock can pass from one holder to the next", () => {
   const run = draft();
   adding(...HANDOVER, put("lock/0/register", "B:1"))(run);
   check(run);
 });
 
-test("the checks find it when members differ in their hash or in their history", () => {
+test("the checks detect members whose hashes or histories differ", () => {
   assert.throws(() => checkHashes(new Map(Object.entries({ n1: 7, n2: 7, n3: 8 }))), /the members differ/);
   const { changes } = draft();
   assert.equal(commonHistory(new Map(Object.entries({ n1: changes.slice(3), n2: changes }))), changes);
@@ -179,7 +179,7 @@ const broken: readonly (readonly [what: string, found: RegExp, plant: (run: Draf
 ];
 
 for (const [what, found, plant] of broken) {
-  test(`the checks find it when ${what}`, () => {
+  test(`the checks detect when ${what}`, () => {
     const run = draft();
     plant(run);
     assert.throws(() => check(run), found);

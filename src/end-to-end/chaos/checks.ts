@@ -1,7 +1,7 @@
 /**
- * Compares what the clients of a run have seen with the history of the data. Most of it is done by
- * the checkers of the simulator. Here are the checks that depend on real time, those of lists and
- * locks, and the comparison of the members.
+ * Checks what the clients observed during a run against the history of the data. The simulator's
+ * checkers do most of the work. This file adds the checks that depend on real time, the list and
+ * lock checks, and the comparison between members.
  */
 import { CheckFailure, DataModel, type DataChange, type Operation } from "../../testing/checkers/history.ts";
 import { checkKeys } from "../../testing/checkers/key-linearizability.ts";
@@ -10,12 +10,12 @@ import { checkWatch } from "../../testing/checkers/watch-checker.ts";
 import { checkAccounts, checkWatchedAccounts, TXN_PREFIX } from "../../testing/workloads/accounts.ts";
 import { LEASED, LISTS, LOCKS, TOTAL, type History, type LeaseRecord } from "./clients.ts";
 
-/** The search for an order of the calls on one key ends after so many steps. */
+/** Step limit for the linearizability search on one key. */
 const STEPS_MAX = 200_000;
 /** Clocks are rounded to whole milliseconds in two places. */
 const ROUNDING_MS = 3;
 
-/** Throws CheckFailure if the members have broken a promise. */
+/** Throws CheckFailure if the cluster violated a guarantee. */
 export function checkHistory({ operations, watches, leases }: History, changes: readonly DataChange[]): void {
   const model = new DataModel();
   for (const change of changes) model.apply(change);
@@ -34,12 +34,12 @@ export function checkHistory({ operations, watches, leases }: History, changes: 
   }
 }
 
-/** All members must have the same hash of their data. The keys are their names. */
+/** Checks that all members have the same data hash. `hashes` is keyed by member name. */
 export function checkHashes(hashes: ReadonlyMap<string, number>): void {
   if (new Set(hashes.values()).size > 1) throw new CheckFailure("hash", `the members differ: ${JSON.stringify([...hashes])}`);
 }
 
-/** Returns the whole history. All members must tell the same, as far back as they have it. */
+/** Returns the full history. All members must agree on it, as far back as each retains it. */
 export function commonHistory(histories: ReadonlyMap<string, readonly DataChange[]>): readonly DataChange[] {
   const longest = [...histories.values()].reduce((one, other) => (other.length > one.length ? other : one), []);
   const texts = longest.map((change) => JSON.stringify(change));
@@ -52,9 +52,9 @@ export function commonHistory(histories: ReadonlyMap<string, readonly DataChange
 }
 
 /**
- * A lock never has two holders. A holder's token is the revision at which it took the lock. Only
- * the present token writes to the lock's register. Nobody is told that it has the lock while the
- * holder of a lower token still relies on it.
+ * Checks mutual exclusion. A holder's fencing token is the revision at which it acquired the lock,
+ * and only the current token may write to the lock's register. No client is granted the lock while
+ * the holder of a lower token still relies on it.
  */
 function checkTokens(leases: readonly LeaseRecord[], changes: readonly DataChange[]): void {
   const records = new Map(leases.map((lease) => [lease.value, lease]));
@@ -70,7 +70,7 @@ function checkTokens(leases: readonly LeaseRecord[], changes: readonly DataChang
         if (token !== lock.token)
           throw new CheckFailure("locks", `token ${token} writes at revision ${revision} without ${name}`);
       } else if (kind === "put") {
-        // A holder that got no answer has no record, and has never relied on the lock.
+        // A holder that got no response has no record and never relied on the lock.
         const { attachedAt = Number.POSITIVE_INFINITY, heldAt = 0 } = records.get(value) ?? {};
         if (lock.token !== undefined || attachedAt < lock.reliedOnAt)
           throw new CheckFailure("locks", `token ${revision} holds ${name} together with a lower one`);
@@ -82,7 +82,7 @@ function checkTokens(leases: readonly LeaseRecord[], changes: readonly DataChang
   }
 }
 
-/** Each change of a list appends one element, and each element that was acknowledged is there. */
+/** Checks that every change to a list appends one element and that no acknowledged element is lost. */
 function checkLists(operations: readonly Operation[], changes: readonly DataChange[]): void {
   const lists = new Map<string, readonly string[]>();
   for (const { revision, events } of changes) {
@@ -106,8 +106,8 @@ function checkLists(operations: readonly Operation[], changes: readonly DataChan
 }
 
 /**
- * No lease ends before its time, or while its holder can rely on it. So there are never two holders
- * of one lock. A client that has an answer of a revision proves that the members had applied the
+ * Checks that no lease expires early or while its holder can still rely on it, which ensures that a
+ * lock never has two holders. A response at some revision proves that the members had applied that
  * revision by then.
  */
 function checkLeases(

@@ -1,14 +1,14 @@
 /**
- * The clients of a cluster that has faults. They run in the process of the test, so that no record
- * is lost with a killed member. Each call goes to a member that runs.
+ * Client workloads for a cluster under fault injection. They run in the test process, so killing a
+ * member loses no recorded history. Each call goes to a running member.
  *
- *   registers   puts, deletions, swaps and reads, half of them through the port for etcd's clients
- *   bank        transfers between accounts, which never change the sum
- *   counters    swaps that are tried again until one has succeeded
- *   lists       each element is appended by a swap
- *   locks       a key with a lease. The holder writes to a register as long as it is the holder
+ *   registers   puts, deletions, swaps and reads, half of them through the etcd client port
+ *   bank        transfers between accounts, which preserve the total
+ *   counters    swaps, retried until one succeeds
+ *   lists       each element is appended with a swap
+ *   locks       a leased key, whose holder writes to a register while it holds the lock
  *   leases      keys that expire, or whose lease is renewed or revoked
- *   watches     followed over all members: when one ends, another member continues it from history
+ *   watches     resumed from history on another member whenever they end
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Consistency, Txn } from "d-engine";
@@ -29,7 +29,7 @@ const OPENED_WITH = 100;
 /** The sum of all accounts. */
 export const TOTAL: number = ACCOUNT_COUNT * OPENED_WITH;
 export const LISTS = "list/";
-/** When a list is this long, the next one begins. */
+/** A list that reaches this length rolls over to the next one. */
 const LIST_CHARACTERS_MAX = 600;
 export const LOCKS = "lock/";
 export const LEASED = "lease/";
@@ -43,17 +43,17 @@ const now = (): number => performance.now();
 
 /** A lease, and what its holder knows about it. */
 export interface LeaseRecord {
-  /** The key that is attached to it, and its value, which no other key ever has. */
+  /** The attached key and its value, which is unique across all keys. */
   readonly key: string;
   readonly value: string;
   readonly ttlMs: number;
-  /** When the lease was asked for, or renewed last. */
+  /** When the lease was requested or last renewed. */
   readonly grantedAt: number;
-  /** The last time at which the holder could rely on the lease. It is 0 if it never could. */
+  /** The last time at which the holder could rely on the lease, or 0 if it never could. */
   heldAt: number;
-  /** When the put of the key was answered. */
+  /** When the key's put was acknowledged. */
   readonly attachedAt: number;
-  /** When somebody has asked to end the lease. */
+  /** When revocation of the lease was requested. */
   revokedAt: number;
 }
 
@@ -64,12 +64,12 @@ export interface History {
   readonly leases: LeaseRecord[];
 }
 
-/** One watch, which several members serve one after another. */
+/** One logical watch, served by several members in succession. */
 interface Following {
   readonly record: WatchRecord;
-  /** The number under which the present member serves it. */
+  /** The watch ID on the current member. */
   id: number;
-  /** Called when the present member no longer serves it. */
+  /** Called when the current member stops serving it. */
   onEnd: () => void;
 }
 
@@ -91,7 +91,7 @@ export class ChaosClients {
     this.#random = random;
   }
 
-  /** Starts two clients of each kind, so that they compete. */
+  /** Starts two clients of each kind, so that they contend. */
   start(): void {
     for (const count of [1, 2]) {
       this.#run(`register${count}`, (name) => this.#register(name));
@@ -105,7 +105,7 @@ export class ChaosClients {
     for (const prefix of ["key/", TXN_PREFIX, LISTS, LOCKS, LEASED]) this.#followers.push(this.#follow(prefix));
   }
 
-  /** Opens the accounts, and writes data so that a snapshot takes a while. */
+  /** Opens the bank accounts and writes enough data to make snapshots slow. */
   async prepare(megabytes: number): Promise<void> {
     const puts = Array.from({ length: ACCOUNT_COUNT }, () => balance(OPENED_WITH, this.#unique("open")));
     await this.#txn(
@@ -119,16 +119,13 @@ export class ChaosClients {
     }
   }
 
-  /** Resolves when no client has a call under way. The watches go on. */
+  /** Resolves once no client has a call in flight. The watches continue. */
   async stop(): Promise<void> {
     this.#isStopped = true;
     await Promise.all(this.#running);
   }
 
-  /**
-   * Waits until all watches have got everything up to this revision. Returns those that have not
-   * in time.
-   */
+  /** Waits until all watches have caught up to this revision, and returns those that timed out. */
   async finishWatches(revision: number, patienceMs: number): Promise<readonly WatchRecord[]> {
     const deadline = now() + patienceMs;
     const late = (): readonly WatchRecord[] =>
@@ -137,7 +134,7 @@ export class ChaosClients {
     return late();
   }
 
-  /** Ends everything that still runs. Calls that are under way must end by themselves. */
+  /** Stops everything that is still running. In-flight calls must complete on their own. */
   async close(): Promise<void> {
     this.#isStopped = true;
     this.#isClosed = true;
@@ -146,7 +143,7 @@ export class ChaosClients {
     await Promise.all([...this.#running, ...this.#followers]);
   }
 
-  /** Makes one call through any member that runs, and records it. */
+  /** Makes and records one call through any running member. */
   async call(
     client: string,
     body: OperationBody,
@@ -178,7 +175,7 @@ export class ChaosClients {
     for (;;) {
       const { open, all } = this.#members;
       if (open.length > 0) return this.#random.pick(open);
-      // At the end no member runs any more. Then any will do, and the call fails.
+      // At shutdown no member is running, so pick any and let the call fail.
       if (this.#isClosed) return this.#random.pick(all);
       await sleep(20);
     }
@@ -199,7 +196,7 @@ export class ChaosClients {
     this.#running.push(run());
   }
 
-  /** Moves the log on, so that a member that was away for a few seconds needs a snapshot. */
+  /** Grows the log, so that a member that was down for a few seconds needs a snapshot. */
   async #fill(name: string): Promise<void> {
     await this.call(name, {
       kind: "put",
@@ -225,7 +222,7 @@ export class ChaosClients {
     else await this.#get(name, key, consistency);
   }
 
-  /** Returns undefined if there was no answer. */
+  /** Returns undefined if there was no response. */
   async #get(client: string, key: string, consistency: Consistency = "linearizable"): Promise<ReadValue | undefined> {
     const { outcome, body } = await this.call(client, { kind: "get", keys: [key] }, { consistency });
     return outcome === "ok" && body.kind === "get" ? body.values?.[0] : undefined;
@@ -258,7 +255,7 @@ export class ChaosClients {
     await this.#txn(name, { compare, success, failure: [{ range: { prefix: ACCOUNTS } }] }, { prefix: TXN_PREFIX, puts });
   }
 
-  /** Adds one to a counter. It tries again until a swap has succeeded, or until it is unknown. */
+  /** Increments a counter, retrying until a swap succeeds or its outcome is unknown. */
   async #count(name: string): Promise<void> {
     const key = `${COUNTERS}${this.#random.below(2)}`;
     while (!this.#isStopped) {
@@ -270,7 +267,7 @@ export class ChaosClients {
     }
   }
 
-  /** Appends an element to the last list. It tries again until a swap has succeeded. */
+  /** Appends an element to the last list, retrying until a swap succeeds. */
   async #append(name: string): Promise<void> {
     for (let list = 0; !this.#isStopped;) {
       const key = `${LISTS}${list}`;
@@ -288,8 +285,8 @@ export class ChaosClients {
   }
 
   /**
-   * Sends an order to one member. A paused one answers later. Returns undefined if there is no
-   * answer.
+   * Sends a command to one member, which responds late if it is paused. Returns undefined if there
+   * is no response.
    */
   async #ask<T>(member: ChaosMember, order: MemberOrder): Promise<T | undefined> {
     try {
@@ -300,7 +297,7 @@ export class ChaosClients {
     }
   }
 
-  /** Attaches a key to a new lease. Returns undefined if that has not worked. */
+  /** Attaches a key to a new lease. Returns undefined on failure. */
   async #attach(
     name: string,
     member: ChaosMember,
@@ -324,7 +321,7 @@ export class ChaosClients {
     return { id, record };
   }
 
-  /** Notes that the holder can rely on the lease. Returns false if it cannot. */
+  /** Returns whether the holder can still rely on the lease, and records the time if so. */
   async #isHeld(member: ChaosMember, lease: string, record: LeaseRecord): Promise<boolean> {
     const askedAt = now();
     const isHeld = (await this.#ask<boolean>(member, { kind: "isHeld", lease })) === true;
@@ -341,7 +338,7 @@ export class ChaosClients {
     await this.#ask(member, { kind: "release", lease, how: "revoke" });
   }
 
-  /** Takes a lock, writes to its register while it is the holder, and gives the lock back. */
+  /** Acquires a lock, writes to its register while holding it, and releases it. */
   async #lock(name: string): Promise<void> {
     const random = this.#random;
     const member = await this.#anyMember();
@@ -363,7 +360,7 @@ export class ChaosClients {
     await this.#release(member, held.id, held.record);
   }
 
-  /** Attaches a key to a lease that nobody renews, or that the member keeps alive for a while. */
+  /** Attaches a key to a lease that is either never renewed or kept alive by the member for a while. */
   async #lease(name: string): Promise<void> {
     const random = this.#random;
     const member = await this.#anyMember();
@@ -375,7 +372,7 @@ export class ChaosClients {
     await this.#release(member, held.id, held.record);
   }
 
-  /** Gets what the members tell of their watches. */
+  /** Receives the members' watch notifications. */
   onTold(told: Told): void {
     const following = [...this.#followings].find(({ id }) => id === told.watch);
     if (following === undefined) return;
@@ -383,7 +380,7 @@ export class ChaosClients {
       following.record.batches.push(told.batch);
       return;
     }
-    // A member that has joined lately may not have the whole history. Then another one continues.
+    // A recently joined member may lack part of the history, in which case another one takes over.
     following.onEnd();
   }
 
@@ -407,7 +404,7 @@ export class ChaosClients {
     while (!this.#isClosed) {
       const member = await this.#anyMember();
       const { node } = member;
-      // The next member begins with the first event of a revision that has not come as a whole.
+      // The next member restarts a partially received revision from its first event.
       while (isUnfinished(record)) record.batches.pop();
       const fromRevision = nextOf(record);
       following.id = this.#watches += 1;
@@ -416,7 +413,7 @@ export class ChaosClients {
       const lasts = 500 + this.#random.below(8_000);
       const isGone = async (): Promise<void> => {
         for (const until = now() + lasts; now() < until && node?.isRunning === true;) await sleep(50);
-        // The last member is not left, or the watch would never get everything.
+        // Stay on the last member, or the watch would never catch up.
         while (this.#isStopped && !this.#isClosed && node?.isRunning === true) await sleep(50);
       };
       if (began !== undefined) await Promise.race([ended, isGone()]);
@@ -432,7 +429,7 @@ function isUnfinished({ batches }: WatchRecord): boolean {
   return last?.kind === "events" && last.more;
 }
 
-/** Returns the first revision that the watch does not have as a whole. */
+/** Returns the first revision that the watch has not fully received. */
 function nextOf({ batches, fromRevision }: WatchRecord): number {
   const last = batches.at(-1);
   if (last === undefined) return fromRevision;

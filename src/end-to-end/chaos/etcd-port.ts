@@ -1,4 +1,4 @@
-/** Makes the calls of a recorded history through the port for etcd's clients. */
+/** Performs the operations of a recorded history through the etcd client port. */
 import type { Consistency } from "d-engine";
 import type { OperationBody, ReadValue } from "../../testing/checkers/history.ts";
 import { RpcError } from "../../rpc/index.ts";
@@ -23,7 +23,7 @@ function valueOf(key: string, kv: WireKeyValue | undefined): ReadValue {
   return { key: text(kv.key), value: text(value), modRevision, createRevision, version };
 }
 
-/** Tells whether the port can make this call. It has no leases here, and gets one key at a time. */
+/** Returns whether this client supports the operation: no leases, and only single-key gets. */
 export function isForEtcdPort(body: OperationBody): boolean {
   if (body.kind === "get") return body.keys.length === 1;
   return ["put", "delete", "compareAndSwap", "range"].includes(body.kind) && !("lease" in body);
@@ -37,7 +37,7 @@ export class EtcdPort {
     this.#client = new WireClient({ after: (end) => this.#ends.push(end) }, address);
   }
 
-  /** Makes one call. Rejects with an OrderFailure. "lease" reads are "linearizable" here. */
+  /** Performs one operation, treating "lease" reads as "linearizable". Rejects with an OrderFailure. */
   async perform(body: OperationBody, consistency: Consistency): Promise<Performed> {
     try {
       return await this.#perform(body, consistency === "eventual");
@@ -73,7 +73,7 @@ export class EtcdPort {
         return { values: [valueOf(key, kvs[0])] };
       }
       case "range": {
-        // The prefix ends with "/", and "0" is the next character.
+        // The prefix ends in "/", whose successor is "0".
         const range = {
           key: bytes(body.prefix),
           range_end: bytes(`${body.prefix.slice(0, -1)}0`),

@@ -1,11 +1,11 @@
 /**
- * Breaks a cluster of processes. Three things go on beside each other. One breaks processes and
- * disks, one breaks links, and one changes the members, which sends snapshots to those that are
- * new. So faults of each kind happen in the middle of the others. A snapshot takes only a moment,
- * so half of the faults wait for one to begin.
+ * Injects faults into a multi-process cluster. Three nemeses run concurrently, so that their faults
+ * overlap: one targets processes and disks, one targets the network, and one changes the
+ * membership, which sends snapshots to new members. Because snapshot transfers are brief, half of
+ * the faults wait for one to start.
  *
- * The seed decides which faults come, how long they last and whom they hit. What the clients and
- * the machine do meanwhile differs from run to run.
+ * The seed determines the faults, their durations and their targets. Client and OS scheduling still
+ * differ from run to run.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
@@ -13,22 +13,22 @@ import type { SeenMembers, ChangeOrder } from "./member-orders.ts";
 import type { ChaosMember, ChaosMembers, DiskFault } from "./members.ts";
 import type { LinkFault } from "./network.ts";
 
-/** The longest pause between two faults of the same kind. */
+/** Maximum pause between two faults of the same kind. */
 const PAUSE_MS_MAX = 1_500;
-/** How long the next fault waits for a snapshot, or for a leader. */
+/** How long the next fault waits for a snapshot or a leader. */
 const TURN_MS_MAX = 4_000;
 const FAULT_MS_MIN = 100;
 const FAULT_MS_MAX = 4_000;
-/** How long a member that is new, or was wiped, may take to be ready before the next change. */
+/** How long the next membership change waits for a new or wiped member to become ready. */
 const CATCH_UP_MS = 15_000;
-/** Members are removed only if so many are left. */
+/** Removals never shrink the cluster below this size. */
 const MEMBERS_MIN = 3;
 const LOOK_MS = 20;
 
-/** Begins a fault, waits, and ends it. Resolves with false if it could not begin. */
+/** Injects a fault, waits, and heals it. Resolves to false if it could not be injected. */
 type Fault = (random: SimRandom, ms: number) => Promise<boolean>;
 
-/** A fault that has happened, and what else was under way at some time while it lasted. */
+/** An injected fault, and what it overlapped with. */
 export interface FaultRecord {
   readonly kind: string;
   readonly metChange: boolean;
@@ -37,12 +37,12 @@ export interface FaultRecord {
 
 export class Faults {
   readonly happened: FaultRecord[] = [];
-  /** How many changes of the members have begun and ended, whether they succeeded or not. */
+  /** Number of membership changes started and finished, successfully or not. */
   readonly #changeCounts = { begun: 0, ended: 0 };
   readonly #members: ChaosMembers;
   readonly #random: SimRandom;
   readonly #note: (text: string) => void;
-  /** The member whose disk was wiped last, until it is ready again. */
+  /** The most recently wiped member, until it is ready again. */
   #wiped: ChaosMember | undefined;
   #isOver = false;
   #running: Promise<unknown> = Promise.resolve();
@@ -108,21 +108,21 @@ export class Faults {
     return (this.#processes[kind] ?? this.#links[kind])!(this.#random, ms);
   }
 
-  /** Resolves when no fault is left. */
+  /** Resolves once all faults have healed. */
   async end(): Promise<void> {
     this.#isOver = true;
     await this.#running;
   }
 
   async #again(faults: Readonly<Record<string, Fault>>): Promise<void> {
-    // Each kind has its turn before any comes again. A join is the first change, so that even a
-    // short run has a snapshot.
+    // Every kind runs once before any repeats. The first membership change is a join, so that even
+    // a short run transfers a snapshot.
     const names = Object.keys(faults);
     const kinds = this.#random.split(`order of ${names[0]}`).shuffle(names);
     const first = Math.max(0, kinds.indexOf("join"));
     for (let count = first; !this.#isOver; count++) {
-      // Each fault has a generator of its own. So the choice does not depend on what happened to
-      // the faults before it.
+      // Each fault has its own PRNG, so that its choices do not depend on the outcome of earlier
+      // faults.
       const random = this.#random.split(`${kinds[0]} ${count}`);
       const kind = kinds[count % kinds.length]!;
       const ms = random.between(FAULT_MS_MIN, FAULT_MS_MAX);
@@ -135,7 +135,7 @@ export class Faults {
     const members = this.#members;
     const begun = members.snapshots("begun");
     if (random.chance(0.5)) return this.#wait(TURN_MS_MAX, () => members.snapshots("begun") > begun);
-    // A cluster that never serves would show little.
+    // A cluster that is never available would reveal little.
     await this.#wait(TURN_MS_MAX, () => members.leader?.status?.isReady === true);
     await this.#wait(random.below(PAUSE_MS_MAX));
   }
@@ -155,7 +155,7 @@ export class Faults {
     this.happened.push({ kind, metChange: changes.begun > changesOver, metSnapshot: members.snapshots("begun") > snapshotsOver });
   }
 
-  /** Waits, or less if the faults are over before. */
+  /** Waits, returning early if fault injection stops. */
   async #wait(ms: number, isEnough: () => boolean = () => false): Promise<void> {
     for (const until = performance.now() + ms; !this.#isOver && performance.now() < until && !isEnough();) await sleep(LOOK_MS);
   }
@@ -164,13 +164,13 @@ export class Faults {
     return this.#members.leader ?? random.pick(this.#members.wanted);
   }
 
-  /** Returns a member that receives a snapshot, or else any. */
+  /** Prefers a member that is receiving a snapshot, and otherwise picks one at random. */
   #victim(random: SimRandom): ChaosMember {
     const { wanted } = this.#members;
     return wanted.find(({ isReceiving, isTaken }) => isReceiving && !isTaken) ?? random.pick(wanted);
   }
 
-  /** Does something with members that nobody else breaks or changes meanwhile. */
+  /** Runs `act` with exclusive access to those members that no other fault is using. */
   async #with(wanted: readonly ChaosMember[], act: (members: readonly ChaosMember[]) => Promise<boolean>): Promise<boolean> {
     const members = wanted.filter((member) => !member.isTaken);
     if (members.length === 0) return false;
@@ -218,7 +218,7 @@ export class Faults {
     });
   }
 
-  /** Divides the members, but for the bridge, into two sides that differ by one member at most. */
+  /** Splits the members, except the bridge, into two sides whose sizes differ by at most one. */
   #halves(random: SimRandom, bridge?: string): (from: string, to: string) => boolean {
     const names = random.shuffle(this.#members.wanted.map(({ name }) => name).filter((name) => name !== bridge));
     const half = new Set(names.slice(0, names.length >> 1));
@@ -244,7 +244,7 @@ export class Faults {
     return true;
   }
 
-  /** Starts a member, and waits until it takes part, but not for ever. */
+  /** Starts a member and waits a bounded time for it to become ready. */
   async #enter(member: ChaosMember): Promise<void> {
     const started = member.start();
     await Promise.race([started, this.#wait(CATCH_UP_MS)]);
@@ -282,7 +282,7 @@ export class Faults {
     });
   }
 
-  /** The others must keep a majority of the votes with their disks, or nobody could go on. */
+  /** A quorum of voters must keep their disks, or the cluster could not make progress. */
   async #wipe(random: SimRandom): Promise<boolean> {
     const victim = random.pick(this.#members.wanted);
     const isWiped = await this.#with([victim], async () => {
@@ -294,7 +294,7 @@ export class Faults {
       await victim.wipe();
       return true;
     });
-    // Other faults may hit the member while it comes back.
+    // Other faults may hit the member while it recovers.
     if (isWiped) await this.#enter(victim);
     return isWiped;
   }

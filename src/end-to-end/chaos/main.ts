@@ -1,6 +1,6 @@
 /**
- * The program behind `npm run chaos`. It runs one cluster after another until the time is over or
- * one has broken a promise.
+ * Entry point of `npm run chaos`. Runs one cluster after another until time is up or a guarantee is
+ * violated.
  */
 import { constants } from "node:os";
 import { parseArgs } from "node:util";
@@ -41,10 +41,7 @@ interface Arguments {
   readonly wantsProxy: boolean;
 }
 
-/**
- * Returns undefined if the caller asks for help. Throws a TypeError or a RangeError with a message
- * for the caller.
- */
+/** Returns undefined for --help. Throws a TypeError or RangeError with a user-facing message. */
 function parseArguments(words: readonly string[]): Arguments | undefined {
   const { values } = parseArgs({
     args: [...words],
@@ -85,7 +82,7 @@ function describe(seed: number, { history, changes, faults, snapshots }: RunResu
   ].join("\n");
 }
 
-/** Returns a table with a line for each kind of fault. */
+/** Formats a table with one row per kind of fault. */
 function describeFaults(faults: readonly FaultRecord[]): string {
   const line = (kind: string, cells: readonly (string | number)[]): string =>
     kind.padEnd(24) + cells.map((cell) => String(cell).padStart(18)).join("");
@@ -100,7 +97,7 @@ function describeFaults(faults: readonly FaultRecord[]): string {
   return [line("fault", ["times", "with a change", "with a snapshot"]), ...lines].join("\n");
 }
 
-/** Chooses the network, and prints which one it is. */
+/** Selects the network implementation and prints the choice. */
 async function chooseNetwork(wantsProxy: boolean): Promise<NetworkKind> {
   const obstacle = wantsProxy ? "--proxy is given" : await whyNoNamespaces();
   process.stdout.write(obstacle === undefined ? "network: namespaces\n" : `network: proxy (no namespaces: ${obstacle})\n`);
@@ -138,6 +135,6 @@ async function main(words: readonly string[]): Promise<number> {
   return 0;
 }
 
-// A run ends its members and removes its directory when the process exits.
+// On process exit, a run kills its members and removes its directory.
 for (const signal of ["SIGINT", "SIGTERM"] as const) process.on(signal, () => process.exit(128 + constants.signals[signal]));
 process.exitCode = await main(process.argv.slice(2));

@@ -1,16 +1,16 @@
-/** The orders that a run of faults sends to a member, and what the member tells by itself. */
+/** The commands that a chaos run sends to a member, and the member's notifications. */
 import type { Consistency, EngineOptions } from "d-engine";
 import type { OperationBody } from "../../testing/checkers/history.ts";
 import type { WatchedBatch } from "../../testing/checkers/watch-checker.ts";
 import type { FaultySetup } from "../faulty/worker.ts";
 import type { CommonOrder, NodeProcess } from "../process-cluster.ts";
 
-/** The argument of member-process.ts, as JSON. */
+/** The JSON argument of member-process.ts. */
 export interface MemberOptions {
   readonly engine: Omit<EngineOptions, "log">;
-  /** Where the member serves etcd's clients. */
+  /** Listen address for etcd clients. */
   readonly listen: string;
-  /** The file that gets the messages of the engine's log. */
+  /** File that receives the engine's log messages. */
   readonly logFile: string;
   readonly faulty: FaultySetup;
 }
@@ -19,16 +19,16 @@ export interface MemberStatus {
   readonly isLeader: boolean;
   readonly isReady: boolean;
   readonly state: string;
-  /** Why the node has stopped by itself. */
+  /** The error that stopped the node, if any. */
   readonly failure: { readonly code: string; readonly message: string } | undefined;
 }
 
-/** The members as the cluster names them. */
+/** The membership as reported by the cluster. */
 export interface SeenMembers {
   readonly members: readonly { readonly name: string; readonly role: "voter" | "learner" }[];
 }
 
-/** A change of the members, or of who leads. The member is given by its name. */
+/** A membership change or leadership transfer. The member is identified by name. */
 export interface ChangeOrder {
   readonly kind: "remove" | "promote" | "demote" | "moveLeader";
   readonly name: string;
@@ -38,34 +38,31 @@ export type MemberOrder =
   | { readonly kind: "perform"; readonly body: OperationBody; readonly consistency: Consistency }
   | { readonly kind: "status" }
   | { readonly kind: "members" }
-  /** The answer is true. */
+  /** Replies with true. */
   | { readonly kind: "change"; readonly change: ChangeOrder }
-  /** Asks for all changes of the data from one revision to another. */
+  /** Requests all data changes in a range of revisions. */
   | { readonly kind: "changes"; readonly from: number; readonly through: number }
-  /** Asks for the first revision that can be read. */
+  /** Requests the oldest readable revision. */
   | { readonly kind: "beginning" }
   | { readonly kind: "hash"; readonly revision: number }
-  /** Makes a lease. The answer is its id. */
+  /** Grants a lease and replies with its ID. */
   | { readonly kind: "grant"; readonly ttlMs: number; readonly keepAlive: boolean }
-  /** Asks whether the holder can still rely on a lease. */
+  /** Checks whether the holder can still rely on a lease. */
   | { readonly kind: "isHeld"; readonly lease: string }
   | { readonly kind: "release"; readonly lease: string; readonly how: "revoke" | "abandon" }
-  /** Begins a watch. The answer is the first revision that it gets. What it gets is told. */
+  /** Starts a watch and replies with its start revision. Events arrive as notifications. */
   | { readonly kind: "follow"; readonly watch: number; readonly prefix: string; readonly fromRevision: number | undefined }
   | { readonly kind: "unfollow"; readonly watch: number }
-  /** Leaves the cluster for good, and closes the engine. */
+  /** Leaves the cluster permanently and closes the engine. */
   | { readonly kind: "leave" }
   | CommonOrder;
 
-/**
- * A member reports on its watches with these messages. `compactRevision` is set if one ended with
- * COMPACTED.
- */
+/** A member's watch notifications. `compactRevision` is set if the watch ended with COMPACTED. */
 export type Told =
   | { readonly watch: number; readonly batch: WatchedBatch }
   | { readonly watch: number; readonly ended: string; readonly compactRevision: number | undefined };
 
-/** A member tells this of a snapshot that it receives. */
+/** A member's notification about an incoming snapshot. */
 export interface ToldSnapshot {
   readonly snapshot: "begun" | "installed" | "givenUp";
 }

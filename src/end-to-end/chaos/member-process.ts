@@ -1,6 +1,5 @@
 /**
- * A member of a cluster that has faults: an engine with a port for etcd's clients, in a process of
- * its own.
+ * A member of a chaos cluster: an engine with an etcd client port, in its own process.
  *
  *   node member-process.js OPTIONS      MemberOptions as JSON
  */
@@ -13,7 +12,7 @@ import { changes, perform } from "../performing.ts";
 import { serveOrders, tell, type Leadership } from "../process-cluster.ts";
 import type { SeenMembers, ChangeOrder, MemberOptions, MemberOrder, MemberStatus, Told, ToldSnapshot } from "./member-orders.ts";
 
-/** The messages of the log that tell of snapshots. */
+/** Log messages that report snapshot progress. */
 const SNAPSHOT_NEWS: Readonly<Record<string, ToldSnapshot>> = {
   "receives a snapshot": { snapshot: "begun" },
   "has installed a snapshot": { snapshot: "installed" },
@@ -45,7 +44,7 @@ async function change({ kind, name }: ChangeOrder): Promise<true> {
   return true;
 }
 
-/** Begins a watch, and tells everything that it gets. */
+/** Starts a watch and forwards everything it receives. */
 async function follow(watch: number, prefix: string, fromRevision: number | undefined): Promise<number> {
   const told = (what: Told): void => tell(what);
   const following = engine.watch({ prefix }, { fromRevision, prevKv: true, progressMs: 500 });

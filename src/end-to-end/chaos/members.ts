@@ -1,6 +1,6 @@
 /**
- * The members of a cluster that has faults, as processes. Some found the cluster. The others can
- * join it later, and members can be removed and come back as new ones.
+ * The member processes of a chaos cluster. Some bootstrap the cluster and the rest can join later.
+ * A removed member can rejoin as a new one.
  */
 import { rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
@@ -9,17 +9,17 @@ import { NodeProcess, OrderFailure } from "../process-cluster.ts";
 import type { MemberNode, MemberOptions, MemberOrder, MemberStatus, Told, ToldSnapshot } from "./member-orders.ts";
 import type { ChaosNetwork } from "./network.ts";
 
-/** How often the members are asked how they are. */
+/** Polling interval for member status. */
 const LOOK_MS = 200;
-/** Calls of clients end after this time, so that clients of a member without a leader go on. */
+/** Client request timeout, so that clients of a leaderless member move on. */
 const CALL_MS = 2_000;
-/** The log is this short. So those that were away need snapshots, and a full disk is soon felt. */
+/** A small log, so that lagging members need snapshots and a full disk takes effect quickly. */
 const LOG_BYTES = 128 << 10;
 
-/** The fault of a disk, as ../faulty/disk-worker.ts knows it. */
+/** A disk fault, as understood by ../faulty/disk-worker.ts. */
 export type DiskFault = "stall" | "slow" | "full" | "failing";
 
-/** All members share these surroundings. */
+/** Context shared by all members. */
 interface Surroundings {
   readonly directory: string;
   readonly network: ChaosNetwork;
@@ -38,19 +38,19 @@ export class ChaosMember {
   #node: MemberNode | undefined;
   #isOpen = false;
   #isPaused = false;
-  /** It is true while the member belongs to the cluster, as far as the run has decided it. */
+  /** Whether the run intends this member to be in the cluster. */
   isWanted: boolean;
-  /** It is true once somebody has asked the cluster to remove this member. */
+  /** Whether the removal of this member has been requested. */
   isUnwanted = false;
-  /** It is true while somebody breaks or changes this member. Others leave it alone. */
+  /** Whether a fault or membership change is using this member, which excludes all others. */
   isTaken = false;
-  /** It is true once its disk had a fault that may stop a node. It ends with the next start. */
+  /** Set after a disk fault that may stop the node. Cleared by the next start. */
   #mayFail = false;
   #isFounder: boolean;
   status: MemberStatus | undefined;
-  /** It is true while a snapshot arrives at this member. */
+  /** Whether this member is receiving a snapshot. */
   isReceiving = false;
-  /** How many snapshots have begun to arrive, and how many of them were installed. */
+  /** Number of incoming snapshots started and installed. */
   readonly snapshots: { begun: number; installed: number } = { begun: 0, installed: 0 };
 
   constructor(name: string, all: Surroundings) {
@@ -64,7 +64,7 @@ export class ChaosMember {
     return path.join(this.#all.directory, this.name);
   }
 
-  /** Where the member serves etcd's clients. */
+  /** Listen address for etcd clients. */
   get clientAddress(): string {
     return this.#all.network.placeOf(this.name).clientAddress;
   }
@@ -74,7 +74,7 @@ export class ChaosMember {
     return this.#isPaused ? undefined : this.process;
   }
 
-  /** The process, if it is open. If it is paused, it answers later. */
+  /** The process, if it is open. A paused process replies after it resumes. */
   get process(): MemberNode | undefined {
     return this.#isOpen ? this.#node : undefined;
   }
@@ -83,7 +83,7 @@ export class ChaosMember {
     return this.#node?.isRunning === true;
   }
 
-  /** Starts the process. Resolves when the engine is open, or when it has failed to open. */
+  /** Starts the process. Resolves once the engine has opened or failed to open. */
   async start(): Promise<void> {
     if (this.isRunning) return;
     const { names, network, note, onFinding } = this.#all;
@@ -150,13 +150,13 @@ export class ChaosMember {
     this.#node?.signal("SIGCONT");
   }
 
-  /** Begins a fault of the disk. `ms` is how long syncs take. */
+  /** Injects a disk fault. `ms` is the fsync latency. */
   breakDisk(fault: DiskFault, ms: number): void {
     if (fault === "full" || fault === "failing") this.#mayFail = true;
     writeFileSync(`${this.dataDir}.fault`, `${fault} ${ms}`);
   }
 
-  /** Ends all faults of the disk. If they have stopped the node, it is started again. */
+  /** Heals all disk faults, and restarts the node if they stopped it. */
   async mendDisk(): Promise<void> {
     rmSync(`${this.dataDir}.fault`, { force: true });
     if (!this.#mayFail) return;
@@ -167,7 +167,7 @@ export class ChaosMember {
     await this.start();
   }
 
-  /** Lets the member leave its cluster, if the others can do without it. Its process ends. */
+  /** Makes the member leave the cluster if the others can do without it, then kills its process. */
   async leave(): Promise<void> {
     const { node } = this;
     this.#isOpen = false;
@@ -175,13 +175,13 @@ export class ChaosMember {
     await this.kill();
   }
 
-  /** Removes everything that the member has on its disk. */
+  /** Deletes the member's data directory. */
   async wipe(): Promise<void> {
     await this.kill();
     rmSync(this.dataDir, { recursive: true, force: true });
   }
 
-  /** The cluster has removed the member. If it starts again, it joins as a new one. */
+  /** Retires a member that the cluster has removed. If restarted, it joins as a new member. */
   async retire(): Promise<void> {
     this.isWanted = false;
     this.isUnwanted = false;
@@ -189,7 +189,7 @@ export class ChaosMember {
     await this.wipe();
   }
 
-  /** Asks the member how it is. Returns undefined if it does not answer soon. */
+  /** Polls the member's status. Returns undefined if it does not respond promptly. */
   async look(): Promise<MemberStatus | undefined> {
     const { node } = this;
     if (node === undefined) return undefined;
@@ -218,7 +218,7 @@ export class ChaosMembers {
     this.network = surroundings.network;
   }
 
-  /** Starts the founding members. Resolves when all of them are ready. */
+  /** Starts the initial members. Resolves when all of them are ready. */
   async start(): Promise<void> {
     await Promise.all(this.wanted.map((member) => member.start()));
     await Promise.all(this.wanted.map((member) => member.node?.ask({ kind: "leader" })));
@@ -234,7 +234,7 @@ export class ChaosMembers {
     return this.all.filter((member) => member.isWanted);
   }
 
-  /** The members that can be asked. */
+  /** The members that can take requests. */
   get open(): readonly ChaosMember[] {
     return this.all.filter(({ node, isWanted }) => node !== undefined && isWanted);
   }
@@ -250,9 +250,7 @@ export class ChaosMembers {
     }
   }
 
-  /**
-   * Sends an order to one member after another until one does it. Returns undefined if none does.
-   */
+  /** Tries a command on each member in turn until one succeeds. Returns undefined if none does. */
   async ask<T>(order: MemberOrder): Promise<T | undefined> {
     for (const { node } of this.open) {
       try {

@@ -1,7 +1,7 @@
 /**
- * A network in which each member has a machine of its own (namespaces.ts). The router drops,
- * refuses or queues packets, so the members meet TCP's real repetitions and timeouts. Their links
- * have TLS, because a node that joins from another machine must show a certificate.
+ * A network in which each member has its own virtual host (namespaces.ts). The router drops,
+ * rejects or queues packets, so members experience real TCP retransmissions and timeouts. Peer
+ * connections use TLS because a node that joins from another host must present a certificate.
  */
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -11,7 +11,10 @@ import type { ChaosNetwork, LinkDirection, LinkFault, NetworkPlace } from "./net
 
 const PORT = 2380;
 const CERTIFICATE_LIFE_MS = 30 * 86_400_000;
-/** A slow link passes so many bytes in its `delayMs`. Many kernels lack netem, which could delay. */
+/**
+ * Bytes that a slow link carries per `delayMs`. Throttling stands in for netem's delay, which many
+ * kernels lack.
+ */
 const SLOW_BYTES = 16 << 10;
 
 export class NamespaceNetwork implements ChaosNetwork {
@@ -22,7 +25,7 @@ export class NamespaceNetwork implements ChaosNetwork {
     this.#router = router;
   }
 
-  /** Clients reach the members through sockets in `directory`, so they need no route. */
+  /** Clients reach the members through Unix sockets in `directory`, so they need no route. */
   static async open(names: readonly string[], directory: string): Promise<NamespaceNetwork> {
     const network = new NamespaceNetwork(await NamespaceRouter.open());
     try {
@@ -67,9 +70,9 @@ export class NamespaceNetwork implements ChaosNetwork {
   }
 
   /**
-   * A member sends on the connections that it has dialled, and a rule hits only those. If it hit
-   * TCP's acknowledgements for the other direction, too, no partition would be one-way. A queue
-   * slows down everything that goes to a member.
+   * A member sends on the connections that it dialed, and a rule matches only those. If it also
+   * matched TCP acknowledgments for the other direction, no partition could be one-way. A qdisc
+   * throttles all traffic to a member.
    */
   #command(verb: "add" | "del", fault: LinkFault, [from, to]: LinkDirection): string {
     const { ip, device } = this.#machines.get(to)!;
@@ -94,7 +97,7 @@ export class NamespaceNetwork implements ChaosNetwork {
   }
 }
 
-/** Tries all commands once. Returns why this machine cannot have the network, or undefined. */
+/** Tries every command once. Returns why this host cannot use namespaces, or undefined if it can. */
 export async function whyNoNamespaces(): Promise<string | undefined> {
   if (process.platform !== "linux") return "only Linux has them";
   let network: NamespaceNetwork | undefined;

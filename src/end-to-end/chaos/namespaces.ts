@@ -1,19 +1,19 @@
 /**
- * Makes machines out of Linux's namespaces. Each has its own network and its own mounts, and a
- * cable (veth) to a router, which is one more namespace. The tools are util-linux and iproute2.
+ * Builds virtual hosts from Linux namespaces, using util-linux and iproute2. Each host has its own
+ * network and mount namespaces, and a veth pair to a router, which is another namespace.
  *
- * The namespaces have no names, and nothing is added to the real machine's network. A process holds
- * each of them, and ends when its input from this process ends. So the kernel removes everything
- * when this process is gone, even after `kill -9`. `ip netns add` would leave it behind.
+ * The namespaces are anonymous and leave the real host's network untouched. Each is held by a
+ * process that exits when its stdin from this process closes, so the kernel cleans up everything
+ * even after `kill -9`. `ip netns add` would leak them.
  */
 import { execFile, spawn, type ChildProcess } from "node:child_process";
 import { promisify } from "node:util";
 
-/** Other users than root get the rights in a user namespace, if the machine allows that. */
+/** Non-root users gain the privileges through a user namespace, if the host allows it. */
 const IS_ROOT = process.getuid?.() === 0;
 const ENV = { ...process.env, PATH: `${process.env["PATH"]}:/usr/sbin:/sbin` };
 
-/** A network namespace together with a mount namespace. */
+/** A network namespace paired with a mount namespace. */
 export class LinuxNamespace {
   readonly #holder: ChildProcess;
   readonly #ended: Promise<unknown>;
@@ -23,11 +23,11 @@ export class LinuxNamespace {
     this.#ended = new Promise((resolve) => holder.on("close", resolve));
   }
 
-  /** Makes a namespace. A cable can lead to it from `beside`. */
+  /** Creates a namespace that can be connected to `beside` with a veth pair. */
   static async open(beside?: LinuxNamespace): Promise<LinuxNamespace> {
     const user = IS_ROOT || beside !== undefined ? [] : ["--map-root-user"];
     const [program, ...words] = [...(beside?.launcher ?? []), "unshare", ...user, "--net", "--mount"];
-    // The holder is detached, because Ctrl-C must not take the network away from a run that ends.
+    // The holder is detached so that Ctrl-C does not tear down the network while a run shuts down.
     const holder = spawn(program, [...words, "sh", "-c", "ip link set lo up && echo && exec cat"], { env: ENV, detached: true });
     const namespace = new LinuxNamespace(holder);
     await new Promise((resolve, reject) => {
@@ -44,15 +44,15 @@ export class LinuxNamespace {
   }
 
   /**
-   * The words before a command that make it run in this namespace. The kernel kills the command
-   * when this process ends, because a paused one would keep the namespace for ever.
+   * Command prefix that runs a command in this namespace. The kernel kills the command when this
+   * process exits, because a paused one would keep the namespace alive forever.
    */
   get launcher(): readonly string[] {
     const user = IS_ROOT ? [] : ["--user", "--preserve-credentials"];
     return ["nsenter", `--target=${this.pid}`, ...user, "--net", "--mount", "setpriv", "--pdeathsig=KILL"];
   }
 
-  /** Runs lines of the shell in this namespace. Rejects at the first one that fails. */
+  /** Runs shell commands in this namespace. Rejects on the first failure. */
   async run(lines: readonly string[]): Promise<void> {
     const [program, ...words] = [...this.launcher, "sh", "-ec", lines.join("\n")];
     await promisify(execFile)(program, words, { env: ENV });
@@ -67,11 +67,11 @@ export class LinuxNamespace {
 export interface RoutedMachine {
   readonly namespace: LinuxNamespace;
   readonly ip: string;
-  /** The router's end of the cable. The machine's own end is eth0. */
+  /** The router's end of the veth pair. The host's end is eth0. */
   readonly device: string;
 }
 
-/** A router and its machines, 255 at most. Machine N has the address 10.0.N.2. */
+/** A router and up to 255 hosts. Host N has the address 10.0.N.2. */
 export class NamespaceRouter {
   readonly namespace: LinuxNamespace;
   readonly #machines: LinuxNamespace[] = [];

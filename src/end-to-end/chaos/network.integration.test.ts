@@ -1,4 +1,4 @@
-/** Shows that the faults of both networks are real, and that namespaces leave nothing behind. */
+/** Tests that both networks inject real faults, and that namespaces leave nothing behind. */
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -14,7 +14,7 @@ import { ProxyNetwork } from "./proxy-network.ts";
 const skip = (await whyNoNamespaces()) ?? false;
 const timeout = 60_000;
 
-/** This program sends its input to its peer. It prints what it receives, and when a link ends. */
+/** A program that sends its input to its peer, and prints what it receives and when a connection closes. */
 const TALKER = `
   const net = require("node:net");
   const [own, peer] = process.argv.slice(1).map((address) => address.split(":"));
@@ -72,15 +72,15 @@ async function tryFaults(t: TestContext, network: ChaosNetwork): Promise<void> {
   assert.deepEqual([await a.hear(), await b.hear()], ["ended", "ended"]);
 }
 
-test("the proxy slows, cuts and resets links, and holds one direction", { timeout }, async (t) =>
+test("the proxy delays, cuts and resets connections, and blocks one direction", { timeout }, async (t) =>
   tryFaults(t, await ProxyNetwork.open(["a", "b"])),
 );
 
-test("namespaces slow, cut and reset links, and hold one direction", { timeout, skip }, async (t) =>
+test("namespaces delay, cut and reset connections, and block one direction", { timeout, skip }, async (t) =>
   tryFaults(t, await NamespaceNetwork.open(["a", "b"], tmpdir())),
 );
 
-/** This program pauses a process on a machine, and prints all processes that are in namespaces. */
+/** A program that pauses a process on one machine and prints all processes in namespaces. */
 const OWNER = `
   import { spawn } from "node:child_process";
   import { NamespaceRouter } from ${JSON.stringify(new URL("namespaces.js", import.meta.url))};
@@ -98,7 +98,7 @@ function isInOtherNamespace(pid: number): boolean {
   try {
     return readlinkSync(`/proc/${pid}/ns/net`) !== readlinkSync("/proc/self/ns/net");
   } catch {
-    return false; // The process has ended.
+    return false; // The process has exited.
   }
 }
 

@@ -1,9 +1,9 @@
 /**
- * The links between the members of a cluster on this machine. Each connection goes through a proxy
- * in this process. So a link can be cut, held or slowed down, each direction by itself.
+ * A proxied network for a cluster on the local host. Every peer connection passes through this
+ * process, so each direction can be cut, held or delayed independently.
  *
- * There is one port for each pair of members, because a proxy cannot see who has dialled it. The
- * members' threads dial these ports instead (../faulty/worker.ts).
+ * There is one port per pair of members, because a proxy cannot tell who dialed it. The members'
+ * threads dial these ports instead of the real ones (../faulty/worker.ts).
  */
 import { once } from "node:events";
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
@@ -13,7 +13,7 @@ import type { ChaosNetwork, LinkDirection, LinkFault, NetworkPlace } from "./net
 type Condition = LinkFault | { readonly kind: "open" };
 
 const OPEN: Condition = { kind: "open" };
-/** The most bytes that wait in the proxy. Then the sender has to wait, too. */
+/** Maximum bytes buffered in the proxy before it applies backpressure to the sender. */
 const WAITING_BYTES_MAX = 1 << 20;
 
 /** One direction of one connection. */
@@ -21,9 +21,7 @@ class Flow {
   readonly #from: Socket;
   readonly #to: Socket;
   readonly #condition: () => Condition;
-  /**
-   * Holds the bytes that have not been passed on yet. `undefined` is the end of the connection.
-   */
+  /** Chunks not yet forwarded. `undefined` marks the end of the connection. */
   readonly #waiting: { readonly bytes: Buffer | undefined; readonly at: number }[] = [];
   #waitingBytes = 0;
   #timer: NodeJS.Timeout | undefined;
@@ -46,7 +44,7 @@ class Flow {
     this.pass();
   }
 
-  /** Passes on what may go now. */
+  /** Forwards the chunks that are due. */
   pass(): void {
     clearTimeout(this.#timer);
     while (this.#condition().kind !== "held" && !this.#to.writableNeedDrain) {
@@ -79,7 +77,7 @@ export class ProxyNetwork implements ChaosNetwork {
   readonly #servers: Server[] = [];
   readonly #places = new Map<string, NetworkPlace>();
 
-  /** `names` has each member that there may ever be. */
+  /** `names` lists every member that may ever exist. */
   static async open(names: readonly string[]): Promise<ProxyNetwork> {
     const network = new ProxyNetwork();
     const peers = await freeAddresses(names);
@@ -142,7 +140,7 @@ export class ProxyNetwork implements ChaosNetwork {
     for (const [from, to] of directions) this.#set(from, to, OPEN);
   }
 
-  /** Sets the condition of what `from` sends to `to`. */
+  /** Sets the condition of the traffic from `from` to `to`. */
   #set(from: string, to: string, condition: Condition): void {
     this.#conditions.set(`${from} ${to}`, condition);
     for (const connection of this.#connections) {

@@ -1,6 +1,6 @@
 /**
- * Runs clients against a cluster that has faults. Then everything heals, the members must serve
- * again and agree, and the checks look at what the clients have seen.
+ * Runs clients against a cluster under fault injection. Once all faults have healed, the members
+ * must recover and converge, and the checkers verify the client history.
  */
 import { appendFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -16,19 +16,19 @@ import { NamespaceNetwork } from "./namespace-network.ts";
 import type { NetworkKind } from "./network.ts";
 import { ProxyNetwork } from "./proxy-network.ts";
 
-/** How long the members may take to be ready and to agree, once everything has healed. */
+/** Time allowed for the members to become ready and converge after all faults have healed. */
 const RECOVERY_MS = 60_000;
 const LOOK_MS = 50;
-/** A write must have no answer for so long while all links are held. */
+/** How long a write must remain unacknowledged while all links are held. */
 const HELD_MS = 300;
-/** How many members there may be at a time, besides the founders. */
+/** Maximum number of members at a time, in addition to the initial members. */
 const OTHERS = 2;
 
 export interface RunOptions {
   readonly seed: number;
   readonly network: NetworkKind;
   readonly seconds: number;
-  /** Each snapshot has at least so much. */
+  /** Minimum size of each snapshot. */
   readonly megabytes: number;
 }
 
@@ -39,7 +39,7 @@ export interface RunResult {
   readonly snapshots: { readonly begun: number; readonly installed: number };
 }
 
-/** A run has found something. Its directory holds the data, the logs and all calls. */
+/** A run found a violation. Its directory holds the data, the logs and the history. */
 export class RunFailure extends Error {
   constructor(finding: unknown, seed: number, directory: string) {
     super(`seed ${seed}: ${String(finding)}\nThe data, the logs and all calls are in ${directory}`, { cause: finding });
@@ -47,12 +47,12 @@ export class RunFailure extends Error {
   }
 }
 
-/** Runs one cluster. Rejects with a RunFailure if it has broken a promise. */
+/** Runs one cluster. Rejects with a RunFailure if a guarantee was violated. */
 export async function runChaos(options: RunOptions): Promise<RunResult> {
   const { seed } = options;
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-chaos-"));
   const run = new Run(directory, new SimRandom(seed));
-  // The members are killed before close() first waits, so this works in a process that exits.
+  // close() kills the members before its first await, so this works in an exit handler.
   const onExit = (): void => {
     void run.close();
     rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
@@ -131,7 +131,7 @@ class Run {
     await this.#clients?.close();
   }
 
-  /** Writes all calls and watches into the directory. */
+  /** Writes all operations and watches to the run's directory. */
   keepCalls(): void {
     const { operations = [], watches = [], leases = [] } = this.#clients?.history ?? {};
     const lines = [...operations, ...watches, ...leases].map((each) => JSON.stringify(each));
@@ -153,7 +153,7 @@ class Run {
     throw new CheckFailure("recovery", `${what}: not within ${RECOVERY_MS / 1_000} s after the last fault`);
   }
 
-  /** If the members had a way around the network's faults, a run would pass and prove nothing. */
+  /** If the members could bypass network faults, a run would pass without proving anything. */
   async #proveNetwork({ wanted, network }: ChaosMembers): Promise<void> {
     const directions = wanted.flatMap((from) => wanted.filter((to) => to !== from).map((to) => [from.name, to.name] as const));
     await network.withFault({ kind: "held" }, directions, async () => {
@@ -162,11 +162,11 @@ class Run {
     });
   }
 
-  /** All members must be ready, and each must accept a write. */
+  /** Every member must become ready and accept a write. */
   async #recover(members: ChaosMembers): Promise<void> {
     for (const member of members.wanted) if (!member.isRunning) void member.start();
     for (const member of members.wanted) {
-      // The cluster may have removed a member although the one who asked for it has heard nothing.
+      // A removal may have been applied even though its requester got no response.
       const isDecided = (state: string | undefined): boolean => state === "ready" || (state === "removed" && member.isUnwanted);
       await this.#until(`${member.name} is ready`, async () => isDecided((await member.look())?.state));
       if (member.status?.state === "removed") await member.retire();
@@ -179,7 +179,7 @@ class Run {
     return (await this.#clients?.call("last", body, { member }))?.outcome === "ok";
   }
 
-  /** All leases must end, all watches must get everything, and all members must agree. */
+  /** All leases must expire, all watches must catch up, and all members must converge. */
   async #settle(members: ChaosMembers, clients: ChaosClients): Promise<readonly DataChange[]> {
     const isEmpty = async (prefix: string): Promise<boolean> => {
       const { outcome, body } = await clients.call("last", { kind: "range", prefix, limit: 0 });

@@ -1,15 +1,15 @@
 /**
- * Gives the disk of a data directory faults on request. The file DIRECTORY.fault says which one,
- * as a word and a number:
+ * Injects disk faults into a data directory on demand. The file DIRECTORY.fault selects the fault
+ * with a word and a number:
  *
- *   stall MS     the next sync takes this much longer, and removes the file
- *   slow MS      each sync takes this much longer
+ *   stall MS     delays the next fsync by MS, and removes the file
+ *   slow MS      delays every fsync by MS
  *   full 0       no file can grow
- *   failing 0    each sync fails
- *   crash 0      the thread that makes the next sync ends with an uncaught error, and removes the file
+ *   failing 0    every fsync fails
+ *   crash 0      the next fsync kills its thread with an uncaught error, and removes the file
  *   crash 1      the same, but a listener in that thread handles the error
  *
- * Each thread has its own `node:fs`. So both threads that write to the log call this.
+ * Each thread has its own `node:fs`, so both threads that write to the log call this.
  */
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
@@ -23,7 +23,7 @@ function fault(order: string): readonly [kind: string, ms: number] {
     const [kind = "", ms = "0"] = readFileSync(order, "utf8").split(" ");
     return [kind, Number(ms)];
   } catch {
-    return ["", 0]; // The fault has just ended.
+    return ["", 0]; // The fault was just removed.
   }
 }
 

@@ -1,4 +1,4 @@
-/** This is the engine's own disk worker, on a disk that has faults on request. */
+/** The engine's real disk worker, with on-demand disk fault injection. */
 import { workerData } from "node:worker_threads";
 import { addDiskFaults } from "./disk-faults.ts";
 

@@ -1,7 +1,7 @@
 /**
- * This is the engine's own worker. It finds the disk worker beside it, whose disk can have faults.
+ * The engine's real worker. It loads the fault-injecting disk worker next to this file.
  *
- * The thread has no environment variables. So a process gives it a FaultySetup with
+ * The thread has no environment variables, so the process passes it a FaultySetup with
  * `setEnvironmentData("faulty", setup)`.
  */
 import { syncBuiltinESMExports } from "node:module";
@@ -12,9 +12,9 @@ import type { WorkerStart } from "../../node/threads/worker.ts";
 import { addDiskFaults } from "./disk-faults.ts";
 
 export interface FaultySetup {
-  /** For each port at which a member listens, the port of the proxy that leads there. */
+  /** Maps each member's listen port to the proxy port that forwards to it. */
   readonly routes?: Readonly<Record<string, number>>;
-  /** How long the log may be before its beginning is discarded. */
+  /** Log size above which the log is compacted. */
   readonly logBytes?: number;
 }
 

@@ -1,6 +1,6 @@
 /** The application that the bundler tests build, and its expected output. */
 
-/** Serves an engine on disk, writes to it through connect() under a lock, and reads over HTTP. */
+/** Serves an on-disk engine, writes to it through connect() under a lock, and reads over HTTP. */
 export const APPLICATION = `
 import { Engine } from "d-engine";
 import { connect } from "d-engine/client";
@@ -36,5 +36,5 @@ const [major = 0, minor = 0] = process.versions.node.split(".").map(Number);
 const canHaveSeveral = process.platform === "linux" && (major > 22 || (major === 22 && minor >= 12));
 export const SERVED: string = `served by ${canHaveSeveral ? 2 : 1}\n`;
 
-/** The minifier of webpack 5.114.1 can drop the code of a function. docs/production.md warns of it. */
+/** The minifier in webpack 5.114.1 can drop a function's code, as docs/production.md warns. */
 export const WEBPACK = "webpack@5.114.3";

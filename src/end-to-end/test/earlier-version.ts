@@ -1,19 +1,19 @@
-/** Builds a program of the tests with the engine of version 0.1, which it takes from Git's history. */
+/** Builds a test program against engine version 0.1, taken from Git history. */
 import { execFileSync, spawnSync } from "node:child_process";
 import { copyFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
 
-/** This commit has the tag v0.1.0. A clone without tags has it too. */
+/** The commit tagged v0.1.0, given by hash so that it works in a clone without tags. */
 const COMMIT = "24bfc6aaafd5a13c685d98152367ec154480b351";
 const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
 
-/** Says why the earlier version cannot be built here, or is false if it can. */
+/** The reason that the earlier version cannot be built here, or false if it can. */
 export const LACKS_HISTORY: string | false =
   spawnSync("git", ["cat-file", "-e", COMMIT], { cwd: ROOT }).status !== 0 && "this copy of the sources lacks the commit v0.1.0";
 
-/** Builds `program`, whose path begins in src/, and the engine's threads into an empty directory. */
+/** Builds `program` (a path relative to src/) and the engine's workers into an empty directory. */
 export async function buildEarlier(program: string, directory: string): Promise<URL> {
   const archive = path.join(directory, "sources.tar");
   execFileSync("git", ["archive", "--output", archive, COMMIT, "src"], { cwd: ROOT });

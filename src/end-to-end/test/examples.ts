@@ -13,8 +13,8 @@ interface Ended {
 }
 
 /**
- * Runs a program in a directory of its own. Its standard input is empty, or an open pipe without
- * data, or has these lines.
+ * Runs a program in its own directory. Its standard input is empty, an open but silent pipe, or the
+ * given lines.
  */
 export function run(
   file: string,

@@ -5,7 +5,7 @@ import type { RecordedClients } from "../recorded-clients.ts";
 
 const ELECTION_TIMEOUT_MS = 1000;
 
-/** Writes through any of the nodes until a write succeeds. Returns how long this took. */
+/** Writes through any of the nodes until a write succeeds. Returns the elapsed time. */
 export async function untilService(clients: RecordedClients, nodes: readonly TestNode[], sinceMs: number): Promise<number> {
   const first = async (node: TestNode): Promise<void> => {
     for (;;) {

@@ -1,7 +1,6 @@
 /**
- * Small examples of everything that is written to disk or sent between members, as the shipped
- * code encodes it. docs/formats.md shows the same bytes under the same names, and formats.test.ts
- * compares the two.
+ * Test vectors for every on-disk and peer wire format, as encoded by the shipped code.
+ * docs/formats.md shows the same bytes under the same names, and formats.test.ts compares the two.
  */
 import { readSnapshot } from "../../core/kv/snapshots/writing.ts";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
@@ -67,7 +66,7 @@ export const configuration: Configuration = {
 
 export const snapshotMeta: SnapshotMeta = { lastIncludedIndex: 7, lastIncludedTerm: 3, configuration, clockMs: 1000 };
 
-/** The JSON of this head is short, because the log does not read the configuration in it. */
+/** This head's JSON is abbreviated because the log does not parse the configuration in it. */
 export const segmentHead: SegmentHead = {
   segment: 2,
   previous: 1,
@@ -199,8 +198,8 @@ function spaceCommands(): { readonly commands: Uint8Array; readonly results: Uin
 }
 
 /**
- * A session is opened, makes a write, repeats it, and is closed. The example also has the state
- * before the session was closed.
+ * Opens a session, writes, retries the write, and closes the session. Also includes the state
+ * before closing.
  */
 function sessionCommands(): { readonly commands: Uint8Array; readonly results: Uint8Array; readonly stream: Uint8Array } {
   const kv = machine();
@@ -287,7 +286,7 @@ function watchEvents(): Uint8Array {
   return writer.written().slice();
 }
 
-/** The history has one revision, so that the stream has a base and an event. */
+/** Retains one revision of history, so that the stream has both a base and an event. */
 function snapshotStream(): Uint8Array {
   const kv = machine({ revisionsMax: 2, bytesMax: 1_000_000 });
   apply(kv, { index: 8, clockMs: 1000 }, (batch) => batch.put(bytes("a"), bytes("1")));
@@ -300,7 +299,7 @@ function snapshotStream(): Uint8Array {
   return concatenate(slices);
 }
 
-/** The stream is cut into two slices. */
+/** The stream is split into two slices. */
 function backup(): Uint8Array {
   const writer = new BackupWriter();
   const description = {
@@ -362,7 +361,7 @@ export const messages = (): readonly Message[] => [
   { kind: "InstallSnapshot", ...envelope, snapshot: snapshotMeta },
 ];
 
-/** All examples, by their names in docs/formats.md. */
+/** All examples, keyed by their names in docs/formats.md. */
 export function formatVectors(): ReadonlyMap<string, Uint8Array> {
   const { reads, answers } = readings();
   const leases = leaseCommands();

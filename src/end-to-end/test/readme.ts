@@ -11,7 +11,7 @@ export interface ShownCommand {
   readonly output?: string;
 }
 
-/** Every shell command, in the order of the page. */
+/** Every shell command, in document order. */
 export const COMMANDS: readonly ShownCommand[] = [...README.matchAll(/^```(sh|console)\n([\s\S]*?)^```$/gm)].flatMap(
   ([, language, text = ""]): ShownCommand[] =>
     language === "sh"

@@ -1,6 +1,6 @@
 /**
- * The example in docs/formats.md of a segment of the record store. It has two batches. The second
- * is cut into two parts, and has the header of a state.
+ * The record store segment example in docs/formats.md. It has two batches, the second of which is
+ * split into two parts and carries a state header.
  */
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,6 +1,6 @@
 /**
- * Tests with other tools share this file. It makes directories in which npm installs this package
- * and the tools, and runs programs there.
+ * Helpers for toolchain tests: creates directories where npm installs this package and the tools,
+ * and runs programs in them.
  */
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
@@ -16,7 +16,7 @@ after(() => {
   for (const directory of directories) rmSync(directory, { recursive: true, force: true });
 });
 
-/** These directories are removed after the tests of the file. */
+/** Creates a directory that is removed after the file's tests. */
 export function makeDirectory(): string {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-toolchain-"));
   directories.push(directory);
@@ -43,7 +43,7 @@ export function run(
   return { status, output: `${stdout}${stderr}${error === undefined ? "" : String(error)}` };
 }
 
-/** Runs a program that is installed in the directory. It must end without an error. */
+/** Runs a program installed in the directory and asserts that it succeeds. */
 export function runNode(directory: string, ...args: readonly string[]): string {
   const { status, output } = run(directory, process.execPath, args);
   assert.equal(status, 0, `node ${args.join(" ")}\n${output.slice(-4_000)}`);
@@ -60,8 +60,8 @@ export function write(directory: string, files: Readonly<Record<string, string>>
 const UNREACHABLE = /ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ECONNRESET|ETIMEDOUT|ENETUNREACH|EHOSTUNREACH|ERR_SOCKET_TIMEOUT/;
 
 /**
- * Makes a directory with the tools, and with this package as it would be published. Returns
- * undefined if npm's registry cannot be reached.
+ * Creates a directory with the tools and this package as it would be published. Returns undefined
+ * if the npm registry is unreachable.
  */
 export function install(tools: readonly string[]): string | undefined {
   const directory = makeDirectory();

@@ -1,6 +1,4 @@
-/**
- * The examples in docs/formats.md for users' own state machines, as the shipped code encodes them.
- */
+/** The docs/formats.md examples for user state machines, as encoded by the shipped code. */
 import { ByteWriter } from "../../core/bytes.ts";
 import { OpaqueBatch, writeOpaqueAnswer } from "../../node/user-machine/opaque-commands.ts";
 import { UserSnapshotSource } from "../../node/user-machine/user-snapshot.ts";
@@ -24,7 +22,7 @@ function answers(): Uint8Array {
 
 const stream = await new UserSnapshotSource([utf8.encode("sta"), utf8.encode("te")], () => 0).read(64);
 
-/** The examples by their names in docs/formats.md. */
+/** The examples, keyed by their names in docs/formats.md. */
 export const userVectors: readonly (readonly [string, Uint8Array])[] = [
   ["user commands", commands()],
   ["user answers", answers()],

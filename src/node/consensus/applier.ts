@@ -1,6 +1,6 @@
 /**
- * Feeds committed entries to the state machine, in order and in slices. A large command may take
- * many turns, and Raft goes on meanwhile. Entries that are no longer in memory are read from the
+ * Applies committed entries to the state machine, in order and in slices. A large command may span
+ * many iterations while Raft keeps running. Entries that are no longer in memory are read from
  * disk.
  */
 import { BATCH_HEADER_BYTES, BATCH_VERSION, callersOf, readBatchHeader, type BatchHeader } from "../../core/batch.ts";
@@ -14,9 +14,9 @@ import type { TurnPart } from "../context/node-part.ts";
 import type { CopyLag } from "../stored/copy-lag.ts";
 import type { ReplicatedState, ResultDelivery, StateEntry } from "../context/replicated-state.ts";
 
-/** The records of one slice. They take about a millisecond. */
+/** Records per slice, about a millisecond of work. */
 const SLICE_RECORDS = 1_000;
-/** One turn applies for about this long, so that heartbeats are never late. */
+/** Approximate apply budget per iteration, so that heartbeats are never late. */
 const TURN_MS_MAX = 5;
 const READ_BYTES_MAX: number = 4 << 20;
 const NO_ENTRIES: readonly Entry[] = [];
@@ -27,34 +27,31 @@ export interface ApplierOptions {
   readonly state: ReplicatedState;
   readonly copyLag: CopyLag | undefined;
   now(): number;
-  /** Tells whether a snapshot is to take the place of a wrong state. Then nothing is applied. */
+  /** Returns whether applying is suspended because a snapshot is to replace diverged state. */
   isHeld(): boolean;
   /** See Reads.hasCaughtUp. */
   hasCaughtUp(): boolean;
-  /** The most records that one turn applies. */
+  /** Maximum number of records applied per iteration. */
   readonly turnRecordsMax?: number | undefined;
   /** Called before the first entry of a new term is applied. */
   onTerm(term: number): void;
-  /** Returns the call of this node that waits for the results of a batch, if there is one. */
+  /** Returns the local call, if any, that is waiting for a batch's results. */
   callOf(header: BatchHeader): CallId | undefined;
   deliveryOf?(header: BatchHeader): ResultDelivery | undefined;
   onResults(header: BatchHeader, results: Uint8Array): void;
   onConfiguration(): void;
   /** The state has changed. */
   onApplied(): void;
-  /** Asks for another turn. */
+  /** Schedules another iteration. */
   wake(): void;
 }
 
-/**
- * Holds the commands that an entry gives to the state machine. `header` is undefined if the entry
- * has no commands.
- */
+/** The commands that an entry carries for the state machine. `header` is undefined if it has none. */
 export interface EntryCommands extends Pick<StateEntry, "commands" | "count" | "session" | "callers" | "featureLevel"> {
   readonly header: BatchHeader | undefined;
 }
 
-/** Throws INCOMPATIBLE if a later version has written the commands. */
+/** Throws INCOMPATIBLE if the commands were written by a later version. */
 export function readCommands(entry: Entry): EntryCommands {
   const { featureLevel } = entry;
   if (entry.kind !== "command")
@@ -62,7 +59,7 @@ export function readCommands(entry: Entry): EntryCommands {
   const payload = entryPayload(entry);
   const header = readBatchHeader(payload);
   if (header === undefined) {
-    // Skipping the entry would make this member differ from those that understand it.
+    // Skipping the entry would make this member diverge from those that understand it.
     throw new EngineError(
       "INCOMPATIBLE",
       `entry ${entry.index} holds a batch that this version does not know: update this member`,
@@ -86,15 +83,12 @@ export function readCommands(entry: Entry): EntryCommands {
 export class Applier implements TurnPart {
   readonly #options: ApplierOptions;
   readonly #state: ReplicatedState;
-  /**
-   * Counts how many times a snapshot has replaced the state. Entries that were read for an earlier
-   * state are of no use.
-   */
+  /** Number of times a snapshot has replaced the state, used to discard entries read for an earlier state. */
   #replaced = 0;
-  /** The entry that is being applied. */
+  /** The entry being applied. */
   #current: { readonly entry: Entry; readonly wanted: BatchHeader | undefined } | undefined;
   #term = 0;
-  /** The state has been notified that it has caught up. */
+  /** Whether the state has been notified that it has caught up. */
   #isCaughtUp = false;
   #isReplaced = false;
   #reading = false;
@@ -106,12 +100,12 @@ export class Applier implements TurnPart {
     this.#state = options.state;
   }
 
-  /** Tells whether the applier is between two entries. Only then can a snapshot begin. */
+  /** Whether the applier is at an entry boundary, the only point where a snapshot can start. */
   get isBetweenEntries(): boolean {
     return this.#current === undefined;
   }
 
-  /** A snapshot has replaced the state. */
+  /** Called when a snapshot has replaced the state. */
   onStateReplaced(): void {
     this.#replaced++;
     this.#isReplaced = true;
@@ -134,7 +128,8 @@ export class Applier implements TurnPart {
     const term = this.#term;
     const { hasCaughtUp } = raft;
     const hasMore = this.#run();
-    // Writes may have waited for a new term or for catching up, and their share of this turn is over.
+    // Writes may be waiting for a new term or for catch-up, and have already been polled in this
+    // iteration.
     if (hasMore || this.#term !== term || raft.hasCaughtUp !== hasCaughtUp) this.#options.wake();
     if (this.#state.kv?.leasedKeysDeleted !== deleted && raft.role === "leader") this.#hurryCommit(raft);
     this.#state.onApplied();
@@ -142,21 +137,24 @@ export class Applier implements TurnPart {
     this.#options.onApplied();
   }
 
-  /** Tells all members of the commit at once. The deleted key may be a lock for which one of them waits. */
+  /**
+   * Broadcasts the commit immediately, because the deleted key may be a lock that a member is
+   * waiting for.
+   */
   #hurryCommit(raft: Raft): void {
     const { incoming, learners } = raft.configuration;
     for (const member of [...incoming, ...learners]) raft.awaitCommit(member, this.#state.appliedIndex);
     this.#options.wake();
   }
 
-  /** Starts what has waited until this node had caught up once. */
+  /** Starts the work that was deferred until this node first caught up. */
   #noteCaughtUp(now: number): void {
     if (!this.#options.hasCaughtUp() || !this.isBetweenEntries) return;
     this.#isCaughtUp = true;
     if (this.#state.onCaughtUp(now)) this.#options.wake();
   }
 
-  /** Applies for about one turn. Returns true if there is more to apply at once. */
+  /** Applies for about one iteration's budget. Returns whether more can be applied immediately. */
   #run(): boolean {
     const { raft, now } = this.#options;
     if (!this.#state.isReady || this.#options.isHeld()) return false;
@@ -175,12 +173,12 @@ export class Applier implements TurnPart {
       }
       const next = this.#state.appliedIndex + 1;
       if (next > raft.commitIndex) {
-        // Entries that were applied need not stay in memory here.
+        // Release the applied entries.
         this.#block = NO_ENTRIES;
         return false;
       }
       const entry = this.#peek(next);
-      // The end of the copy brings another turn.
+      // Completing the copy schedules another iteration.
       if (entry === undefined || this.#options.copyLag?.isTooLong === true) return false;
       if (now() >= until) return true;
       this.#at++;
@@ -219,8 +217,8 @@ export class Applier implements TurnPart {
   }
 
   /**
-   * Returns the committed entry at `index`, if it is at hand. Committed entries never change, so a
-   * block of them can be kept.
+   * Returns the committed entry at `index` if it is in memory. Committed entries are immutable, so
+   * a block of them can be cached.
    */
   #peek(index: number): Entry | undefined {
     const entry = this.#block[this.#at];
@@ -247,8 +245,8 @@ export class Applier implements TurnPart {
         this.#options.wake();
       },
       () => {
-        // The storage reports its own failures. Entries that a snapshot has overtaken are not
-        // needed any more.
+        // Storage reports its own failures, and entries superseded by a snapshot are no longer
+        // needed.
         this.#reading = false;
       },
     );

@@ -1,9 +1,7 @@
 /**
- * The writes that other members have forwarded to this one while it leads. They wait here until
- * they can be proposed, each once and in the order of its ordinal.
+ * The leader's queue of writes forwarded by other members. Each is proposed once, in ordinal order.
  *
- * A member forwards no more than FORWARDED_BYTES_MAX at a time, so that is what this file keeps for
- * each member.
+ * A member has at most FORWARDED_BYTES_MAX in flight, which bounds what is buffered per member.
  */
 import { BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -13,30 +11,26 @@ import { UrgentFirst } from "./urgent-first.ts";
 import { decodeForward, encodeForwardAck, type ForwardFrame } from "../frames/peer-frames.ts";
 import type { Quota } from "../stored/quota.ts";
 
-/**
- * The most bytes of batches that one member has forwarded and that are not applied yet. The last
- * batch may exceed it.
- */
+/** Maximum bytes of forwarded but unapplied batches per member. The last batch may overshoot. */
 export const FORWARDED_BYTES_MAX: number = 8 << 20;
-/** The leader remembers this many inflows of one member within a term. */
+/** Maximum number of inflows that the leader remembers per member and term. */
 const INFLOWS_MAX = 128;
 /**
- * The longest record that a leader accepts. A caller closes a batch after 256 KiB, and its last
- * command may have 16 MiB. The bound is the same on all members, whatever each allows its own
+ * Largest record that a leader accepts. A caller seals a batch after 256 KiB, and the last command
+ * may be 16 MiB. The limit is the same on all members, regardless of what each allows its own
  * callers.
  */
 const RECORD_BYTES_MAX = 18 << 20;
 
 /**
- * Tracks what this member, as the leader of `term`, has received from one opening of another
- * member. Urgent batches have an inflow of their own. So they arrive while there is no room for
- * others.
+ * What the leader of `term` has received from one boot of another member. Urgent batches have a
+ * separate inflow, so that they get through while other batches are under backpressure.
  */
 interface Inflow {
   readonly term: number;
   readonly bootId: number;
   readonly isApart: boolean;
-  /** The ordinal of the next batch. */
+  /** The next expected ordinal. */
   next: number;
   acked: number;
   ackedAt: number;
@@ -50,7 +44,7 @@ interface ForwardedBatch {
 
 export interface ForwardedWritesOptions {
   readonly resendMs: number;
-  /** Judges whether there is space for what is to be proposed. Default: there always is. */
+  /** Checks proposals against the available space. Default: unlimited. */
   readonly space?: Pick<Quota, "shortOf" | "withoutGrowth" | "onProposed"> | undefined;
   send(to: MemberId, lane: "urgent" | "bulk", frame: readonly Uint8Array[]): boolean;
 }
@@ -58,28 +52,28 @@ export interface ForwardedWritesOptions {
 export class ForwardedWrites {
   readonly #options: ForwardedWritesOptions;
   /**
-   * The inflows of each member, the oldest first. An earlier opening is remembered beside a later
-   * one. If a batch of the earlier opening arrives once more, on a connection that is read late, it
-   * must not be taken in again. Its caller may have heard long ago that it was applied.
+   * Each member's inflows, oldest first. Earlier boots are retained for deduplication: a duplicate
+   * batch from one may arrive on a connection that is read late, long after its caller learned that
+   * it was applied, and must not be accepted again.
    */
   readonly #inflows = new Map<MemberId, Inflow[]>();
-  /** The batches that wait to be proposed. */
+  /** Batches waiting to be proposed. */
   waiting: UrgentFirst<ForwardedBatch> = new UrgentFirst();
-  /** Their bytes, by member. */
+  /** Their total size, by member. */
   readonly #waitingBytes = new Map<MemberId, number>();
-  /** The term in which they arrived. They can be proposed in no other. */
+  /** The term in which they arrived, and the only one in which they may be proposed. */
   #term = 0;
 
   constructor(options: ForwardedWritesOptions) {
     this.#options = options;
   }
 
-  /** Nothing waits, and nobody has to be told what has arrived. */
+  /** Returns whether there is nothing to propose or acknowledge. */
   isIdle(): boolean {
     return this.#inflows.size === 0;
   }
 
-  /** A batch arrives. Only the leader of the term that it names takes it in, in order and once. */
+  /** Handles a forwarded batch. Only the leader of the batch's term accepts it, once and in order. */
   take(from: MemberId, frame: Uint8Array, raft: Raft): void {
     const forward = decodeForward(frame);
     if (forward === undefined || raft.role !== "leader" || forward.term !== raft.term) return;
@@ -90,15 +84,14 @@ export class ForwardedWrites {
     if (this.#term !== raft.term) this.#begin(raft.term);
     const inflow = this.#inflow(from, forward, header.bootId);
     if (forward.ordinal !== inflow.next) {
-      // The leader has seen this ordinal already, or an earlier one is missing. It tells the
-      // forwarder which one it needs.
+      // The ordinal is a duplicate or follows a gap. Tell the forwarder which one is expected.
       inflow.acked = -1;
       return;
     }
     if (header.commands > 0) {
       const bytes = this.#waitingBytes.get(from) ?? 0;
-      // The forwarder sends it again. Members keep the bound themselves, unless callers there have
-      // given up what still waits here.
+      // The forwarder will resend it. Members enforce this limit themselves, unless their callers
+      // have abandoned batches that are still queued here.
       if (bytes >= FORWARDED_BYTES_MAX && !forward.isUrgent) return;
       this.#waitingBytes.set(from, bytes + record.byteLength);
       this.waiting.add({ from, commands: header.commands, record }, forward.isUrgent);
@@ -106,12 +99,12 @@ export class ForwardedWrites {
     inflow.next++;
   }
 
-  /** Proposes the first of the waiting batches. Returns false if Raft accepts nothing more. */
+  /** Proposes the first queued batch. Returns false if Raft accepts no more. */
   propose(raft: Raft): boolean {
     const { from, commands, record } = this.waiting.first!;
     const { space } = this.#options;
-    // The refusal goes through the log. The forwarding member answers its caller from there, and
-    // later batches keep their order.
+    // The rejection goes through the log, so that the forwarder responds to its caller from there
+    // and later batches stay in order.
     const isShort = space !== undefined && space.shortOf(record, commands) !== "none";
     const admitted = (isShort ? space.withoutGrowth(record, commands) : undefined) ?? record;
     const entry = raft.propose(admitted, "command");
@@ -123,7 +116,7 @@ export class ForwardedWrites {
     return true;
   }
 
-  /** Forgets the batches of earlier terms, and tells the forwarders what has arrived. */
+  /** Drops batches from earlier terms and sends acknowledgments to the forwarders. */
   poll(raft: Raft, now: number): void {
     if (raft.role !== "leader" || raft.term !== this.#term) {
       this.#begin(raft.term);
@@ -132,8 +125,8 @@ export class ForwardedWrites {
     for (const [origin, inflows] of this.#inflows) {
       for (const inflow of inflows) {
         if (inflow.acked === inflow.next) continue;
-        // The origin sees that its batches were taken in when it applies them. An acknowledgement
-        // is only needed if that takes long, or if the origin asks again.
+        // The origin learns that its batches were accepted when it applies them, so an
+        // acknowledgment is needed only if that is slow or the origin resends.
         if (inflow.acked !== -1 && now - inflow.ackedAt < this.#options.resendMs / 4) continue;
         inflow.acked = inflow.next;
         inflow.ackedAt = now;

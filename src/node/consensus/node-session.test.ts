@@ -15,10 +15,7 @@ import { Proposals } from "./proposals.ts";
 
 const MEMBER = "00000000000000aa";
 
-/**
- * A single member with its proposals and its data. It applies committed entries when the test
- * calls apply().
- */
+/** A single member with its proposals and data. It applies committed entries when the test calls apply(). */
 class Member {
   now = 0;
   kv: KvMachine = new KvMachine({
@@ -90,7 +87,7 @@ class Member {
     this.proposals.add({ call, record: batch.finish(), commands: puts, timeoutMs: 1_000_000 }, this.now);
   }
 
-  /** Puts the waiting batches into the log. */
+  /** Appends the pending batches to the log. */
   propose(): void {
     this.now += 2;
     this.proposals.poll(this.raft, this.now);
@@ -105,8 +102,8 @@ class Member {
   }
 
   /**
-   * With `isTold` false, the entries are applied as if they had come in a snapshot. The proposals
-   * do not see their results then.
+   * If `isTold` is false, entries are applied as if they had arrived in a snapshot, so the
+   * proposals do not see their results.
    */
   apply({ isTold = true, clockMs = this.now } = {}): void {
     for (const entry of this.raft.entries(this.kv.appliedIndex + 1, this.raft.commitIndex, 1 << 30)) {
@@ -140,7 +137,7 @@ class Member {
   }
 }
 
-test("the first write has no session, and the writes after the session was opened have consecutive numbers", () => {
+test("the first write has no session, and writes after the session opens are numbered consecutively", () => {
   const member = new Member();
   member.put(1);
   member.go();
@@ -156,7 +153,7 @@ test("the first write has no session, and the writes after the session was opene
 });
 
 for (const isInSnapshot of [true, false]) {
-  test(`a batch that a snapshot ${isInSnapshot ? "holds" : "does not hold"} gets the same answer as without the snapshot`, () => {
+  test(`a batch that a snapshot ${isInSnapshot ? "holds" : "does not hold"} gets the same response as without the snapshot`, () => {
     const member = new Member();
     member.put(1);
     member.go();
@@ -173,7 +170,7 @@ for (const isInSnapshot of [true, false]) {
   });
 }
 
-test("the caller of a batch without a session learns that it may have been applied, if a snapshot comes first", () => {
+test("a sessionless batch overtaken by a snapshot reports that it may have been applied", () => {
   const member = new Member({ withSession: false });
   member.put(1);
   member.propose();
@@ -184,7 +181,7 @@ test("the caller of a batch without a session learns that it may have been appli
   );
 });
 
-test("a batch whose session has ended is proposed again without a session", () => {
+test("a batch whose session has expired is reproposed without a session", () => {
   const member = new Member();
   member.put(1);
   member.go();
@@ -201,7 +198,7 @@ test("a batch whose session has ended is proposed again without a session", () =
   assert.notEqual(member.sessions.at(-1), undefined, "a new session is opened later");
 });
 
-test("a batch that may have been applied before its session ended is not applied again", () => {
+test("a batch that may have been applied before its session expired is not applied again", () => {
   const member = new Member();
   member.put(1);
   member.go();
@@ -216,7 +213,7 @@ test("a batch that may have been applied before its session ended is not applied
   assert.equal(member.kv.revision, 3);
 });
 
-test("the timeout of a repeated batch says that it may have been applied", () => {
+test("the timeout of a retried batch reports that it may have been applied", () => {
   const member = new Member();
   member.put(1);
   member.go();
@@ -230,7 +227,7 @@ test("the timeout of a repeated batch says that it may have been applied", () =>
   );
 });
 
-test("a batch has no session if the session was unused for half its life, or if the batch does not fit into its window", () => {
+test("a batch has no session if the session was idle for half its lifetime or the batch exceeds its window", () => {
   const member = new Member();
   member.put(1);
   member.go();

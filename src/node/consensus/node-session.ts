@@ -1,10 +1,11 @@
 /**
- * The session of this node. It numbers the writes of the node's callers, so that a batch can be
- * proposed again if nobody knows whether it was applied. The members then apply it only once
+ * This node's deduplication session. It assigns sequence numbers to its callers' writes, so that a
+ * batch with an unknown outcome can be reproposed and still be applied only once
  * (core/kv/state/session-table.ts).
- * The session is opened with the first write, and again after a long pause. A write that comes
- * before the session is open, or that finds its window full, has no number. It is proposed again
- * only if it can never have been applied.
+ *
+ * The session is opened on the first write, and again after a long idle period. A write that
+ * arrives before the session is open, or while its window is full, is unnumbered and is reproposed
+ * only if it cannot have been applied.
  */
 import { writeBatchSession } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
@@ -14,18 +15,18 @@ import type { EngineError } from "../../errors.ts";
 import type { OwnWrite } from "../context/replicated-state.ts";
 
 /**
- * How many writes of one node can have numbers at a time. The cluster has room for such sessions of
- * 256 nodes.
+ * Maximum number of outstanding numbered writes per node. The cluster has capacity for 256 such
+ * node sessions.
  */
 export const NODE_SESSION_WINDOW = 16_384;
-/** How long the cluster keeps the session of a node that has ended. */
+/** How long the cluster retains the session of a stopped node. */
 export const NODE_SESSION_LIFE_MS = 120_000;
-/** After a session could not be opened, this much time passes before the next attempt. */
+/** Retry delay after a failure to open a session. */
 const RETRY_MS = 1_000;
 const OPEN_TIMEOUT_MS = 10_000;
 const GONE: number = REFUSALS.indexOf("sessionGone") + 1;
 
-/** The numbers of a batch's commands. */
+/** The sequence numbers of a batch's commands. */
 export interface Stamp {
   readonly session: { readonly high: number; readonly low: number };
   readonly first: number;
@@ -39,19 +40,16 @@ export interface NodeSessionOptions {
   write(write: OwnWrite): void;
 }
 
-/** Each opening of a node has one session. */
+/** One session per boot of a node. */
 export class NodeSession {
   readonly #options: NodeSessionOptions;
   #session: Stamp["session"] | undefined;
   #next = 1;
   #acked = 0;
-  /** The stamps in the order of their numbers. Those before `#head` are settled. */
+  /** Stamps in sequence order. Those before `#head` are settled. */
   #stamps: Stamp[] = [];
   #head = 0;
-  /**
-   * Until this time the members certainly know the session. If it was not used for longer, they may
-   * have ended it.
-   */
+  /** The session is guaranteed to exist until this time. If idle any longer, it may have expired. */
   #goodUntil = 0;
   #isOpening = false;
   #retryAt = Number.NEGATIVE_INFINITY;
@@ -60,10 +58,7 @@ export class NodeSession {
     this.#options = options;
   }
 
-  /**
-   * A write is about to be proposed. This opens a session if there is none, for this write or for
-   * later ones.
-   */
+  /** Called before proposing a write. Opens a session, for this write or later ones, if there is none. */
   prepare(now: number): void {
     if (this.#session !== undefined && now >= this.#goodUntil) this.#drop();
     if (this.#session !== undefined || this.#isOpening || now < this.#retryAt) return;
@@ -79,7 +74,10 @@ export class NodeSession {
     });
   }
 
-  /** Gives the batch's commands the next numbers. Returns undefined if they have to go without. */
+  /**
+   * Assigns the next sequence numbers to the batch's commands. Returns undefined if they must go
+   * unnumbered.
+   */
   stamp(record: Uint8Array, commands: number, now: number): Stamp | undefined {
     const session = this.#session;
     if (session === undefined || this.#next + commands - 1 > this.#acked + NODE_SESSION_WINDOW) return undefined;
@@ -91,21 +89,18 @@ export class NodeSession {
     return stamp;
   }
 
-  /**
-   * Tells whether the members still know the session of these numbers, as far as this node can
-   * tell.
-   */
+  /** Returns whether the stamp's session still exists, as far as this node knows. */
   holds(stamp: Stamp): boolean {
     return stamp.session === this.#session;
   }
 
-  /** Removes the numbers from the record. */
+  /** Removes the sequence numbers from the record. */
   unstamp(record: Uint8Array, stamp: Stamp): void {
     writeBatchSession(record, undefined);
     this.settle(stamp);
   }
 
-  /** Nobody waits for these answers any more. */
+  /** Marks the stamp's results as no longer needed. */
   settle(stamp: Stamp): void {
     stamp.isSettled = true;
     if (stamp.session !== this.#session) return;
@@ -119,8 +114,8 @@ export class NodeSession {
   }
 
   /**
-   * The batch was answered. Returns true if the only answer is that its session has ended. A batch
-   * that was proposed only once was then not applied.
+   * Handles a batch's results. Returns whether they only report that its session has expired, in
+   * which case a batch that was proposed just once was not applied.
    */
   isGone(stamp: Stamp, results: Uint8Array): boolean {
     if (results.length > 4 && results[4] === GONE) {

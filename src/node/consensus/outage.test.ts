@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createTestCluster } from "../../testing/test-cluster.ts";
 
-test("a call fails at once with UNAVAILABLE if there has been no majority for longer than it may wait", async (context) => {
+test("a call fails fast with UNAVAILABLE if quorum has been lost for longer than its timeout", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
   const engine = await cluster.leader();
@@ -37,7 +37,7 @@ test("a call fails at once with UNAVAILABLE if there has been no majority for lo
   await cluster.settle();
   assert.equal(await patient, 2);
 
-  // The next outage counts from its own beginning, so a call waits through an election.
+  // The next outage is timed from its own start, so a call waits through an election.
   await cluster.crash((await cluster.leader()).name);
   for (let i = 3; i < 30; i++) assert.equal(await cluster.engines[0]!.increment("a"), i);
 });

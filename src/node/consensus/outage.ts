@@ -1,9 +1,10 @@
 /**
- * Measures how long this node has been without a majority. A call waits through an election, which
- * is short. But once the outage has lasted longer than a call may wait, the call fails at once.
- * Otherwise each request of the application would hang for its whole timeout.
+ * Tracks how long this node has been without a quorum. Calls wait out an election, which is brief,
+ * but fail fast once the outage has lasted longer than their timeout. Otherwise every application
+ * request would hang for its full timeout.
  *
- * The node decides this, because a caller's thread that was blocked may know only an old status.
+ * The decision is made on the node because a caller's thread that was blocked may have a stale
+ * status.
  */
 import { EngineError } from "../../errors.ts";
 import type { NodeStatus, ToNode } from "../context/boundary.ts";
@@ -13,13 +14,13 @@ export class Outage {
   #since: number | undefined;
   #hasCaughtUp = false;
 
-  /** Must be called at the end of each turn. */
+  /** Must be called at the end of each iteration. */
   observe({ state, hasCaughtUp }: NodeStatus, now: number): void {
     this.#hasCaughtUp = hasCaughtUp === true;
     this.#since = state.kind === "noQuorum" ? (this.#since ?? now) : undefined;
   }
 
-  /** Returns the error with which the call fails at once, or undefined if the call may wait. */
+  /** Returns the error to fail the call with immediately, or undefined if it may wait. */
   refusal(call: ToNode, now: number): EngineError | undefined {
     if (this.#since === undefined || now - this.#since <= patienceMs(call, this.#hasCaughtUp)) return undefined;
     const message = `there has been no majority for ${Math.ceil(now - this.#since)} ms, which is longer than the call may wait`;
@@ -28,14 +29,14 @@ export class Outage {
   }
 }
 
-/** Returns the longest outage during which the call is still taken. */
+/** Returns the longest outage during which the call is still admitted. */
 function patienceMs(call: ToNode, hasCaughtUp: boolean): number {
   const { kind } = call;
   if (kind === "write" || kind === "members" || kind === "accounts" || kind === "moveLeader" || kind === "changeMember")
     return call.timeoutMs;
   if (!("consistency" in call)) return Number.POSITIVE_INFINITY;
   if (call.consistency !== "eventual") return call.timeoutMs;
-  // An eventual read needs a majority only if this node's data may be too old for it.
+  // An eventual read needs a quorum only if the local data may be too stale for it.
   const stalenessMsMax = "stalenessMsMax" in call ? call.stalenessMsMax : undefined;
   return Math.max(call.timeoutMs, stalenessMsMax ?? (hasCaughtUp ? Number.POSITIVE_INFINITY : 0));
 }

@@ -1,12 +1,12 @@
 /**
- * Writes that the node itself makes. They take the same way as all writes. Their results go to the
- * part that made them, not to a caller.
+ * Writes issued by the node itself. They follow the normal write path, but their results go to the
+ * issuing component instead of a caller.
  */
 import type { OwnWrite } from "../context/replicated-state.ts";
 import type { EngineError } from "../../errors.ts";
 import type { CallId } from "../context/boundary.ts";
 
-/** Their ids are negative, so that no caller has the same. */
+/** IDs are negative, so they never collide with callers' IDs. */
 export class OwnWrites {
   readonly #writes = new Map<CallId, OwnWrite>();
   #next: CallId = -1;
@@ -17,7 +17,7 @@ export class OwnWrites {
     return call;
   }
 
-  /** Delivers the results, if the call is one of these. Returns whether it is. */
+  /** Delivers the results if the call is an internal write, and returns whether it is. */
   done(call: CallId, results: Uint8Array): boolean {
     this.#take(call)?.done(results);
     return call < 0;

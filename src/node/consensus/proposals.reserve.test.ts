@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Proposals } from "./proposals.ts";
 
-test("when writes have filled the pending bytes, renewals and then changes of accounts still find room", () => {
+test("renewals and then auth changes still fit when writes have exhausted the pending byte budget", () => {
   const refused: number[] = [];
   const proposals = new Proposals({
     memberId: () => "1".repeat(16),

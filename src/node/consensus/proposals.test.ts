@@ -20,7 +20,7 @@ const member = (id: string): Parameters<typeof foundingMeta>[0][number] => ({
   promotable: false,
 });
 
-/** Returns a leader that is the only voter. Another member forwards batches to it. */
+/** Returns a sole-voter leader to which another member forwards batches. */
 function leading(uncommittedBytesMax?: number): Raft {
   const raft = recovered([LEADER], uncommittedBytesMax);
   raft.advance(0, 0);
@@ -29,7 +29,7 @@ function leading(uncommittedBytesMax?: number): Raft {
   return raft;
 }
 
-/** Returns a member that follows the other one. */
+/** Returns a follower of the other member. */
 function following(): Raft {
   const raft = recovered([LEADER, FOLLOWER]);
   raft.step({
@@ -109,19 +109,18 @@ function forward(term: number, ordinal: number, bootId: number, bytes = 100, isU
   return Buffer.concat(encodeForward({ term, ordinal, record, isUrgent, isApart: isUrgent }));
 }
 
-test("a leader does not accept a batch of an earlier opening again after one of a later opening", () => {
+test("a leader does not re-accept a batch from an earlier boot after one from a later boot", () => {
   const raft = leading();
   const { proposals, told } = create();
   const { term } = raft;
-  // 1. The first opening forwards a batch. Its caller learns that it was applied, and the process
-  // ends.
+  // 1. The first boot forwards a batch. Its caller learns that it was applied, and the process
+  //    exits.
   proposals.onForward(FOLLOWER, forward(term, 1, 100), raft);
   proposals.poll(raft, 0);
   persist(raft);
   const applied = raft.commitIndex;
-  // 2. The member is opened again and forwards a batch.
-  // 3. The leader reads the old connection late. It finds the first batch there, sent a second
-  // time.
+  // 2. The member reopens and forwards a batch.
+  // 3. The leader belatedly reads the old connection and finds a retransmission of the first batch.
   proposals.onForward(FOLLOWER, forward(term, 1, 200), raft);
   proposals.onForward(FOLLOWER, forward(term, 1, 100), raft);
   proposals.onForward(FOLLOWER, forward(term, 1, 200), raft);
@@ -134,7 +133,7 @@ test("a leader does not accept a batch of an earlier opening again after one of 
   ]);
 });
 
-test("a leader accepts forwarded batches only in their order, and only those of its own term", () => {
+test("a leader accepts forwarded batches only in order and only for its own term", () => {
   const raft = leading();
   const { proposals } = create();
   const { term, lastIndex } = raft;
@@ -149,7 +148,7 @@ test("a leader accepts forwarded batches only in their order, and only those of 
   assert.equal(raft.lastIndex, lastIndex + 2);
 });
 
-test("a leader accepts the largest batch that any member may send, even if it allows its own callers less", () => {
+test("a leader accepts the largest batch that any member may send, even if its own callers have a lower limit", () => {
   const raft = leading();
   const { proposals } = create();
   const { lastIndex } = raft;
@@ -158,7 +157,7 @@ test("a leader accepts the largest batch that any member may send, even if it al
   assert.equal(raft.lastIndex, lastIndex + 1, "a refused batch would hold up all that this member forwards later");
 });
 
-test("lost proposals are proposed again in their order, even if there are very many", () => {
+test("lost proposals are reproposed in order, however many there are", () => {
   const raft = leading();
   const { proposals } = create();
   const count = 200_000;
@@ -170,7 +169,7 @@ test("lost proposals are proposed again in their order, even if there are very m
   assert.equal(proposals.pending, count);
 });
 
-test("the result of a batch that was forwarded twice does not show that the leader has received the batches in between", () => {
+test("the result of a batch forwarded twice does not imply that the leader received the batches in between", () => {
   const raft = following();
   const { proposals, told } = create();
   const add = (call: number): void =>
@@ -178,20 +177,20 @@ test("the result of a batch that was forwarded twice does not show that the lead
   add(1);
   add(2);
   proposals.poll(raft, 0);
-  // The state is replaced. The leader has received batch 1. Batch 2 was lost, and so is everything
-  // after it for now.
+  // The state is replaced. The leader has received batch 1, but batch 2 and, so far, everything
+  // after it are lost.
   proposals.onStateReplaced();
   proposals.poll(raft, 0);
   assert.deepEqual(told.forwards, [1, 2, 3, 4]);
   proposals.onApplied({ sequence: 1 }, new Uint8Array(0));
   told.forwards.length = 0;
   proposals.poll(raft, 1_000);
-  // The leader accepts batches only in their order. Without batch 2, it would accept none of the
-  // later ones in this term.
+  // The leader accepts batches only in order, so without batch 2 it would accept no later ones in
+  // this term.
   assert.ok(told.forwards.includes(2), `sent again: ${told.forwards.join(", ")}`);
 });
 
-test("a write that times out has certainly not happened only if it was never proposed", () => {
+test("a timed-out write is known not to be applied only if it was never proposed", () => {
   const raft = leading();
   const { proposals, told } = create();
   proposals.add({ call: 1, record: new Uint8Array(BATCH_PREFIX_BYTES), commands: 1, timeoutMs: 10 }, 0);
@@ -205,7 +204,7 @@ test("a write that times out has certainly not happened only if it was never pro
   );
 });
 
-/** Tells whose batches follow this index in the log: "own 1" or "forwarded 1". */
+/** Returns the origin of each batch after the given log index: "own 1" or "forwarded 1". */
 function proposed(raft: Raft, after: number): string[] {
   return raft.entries(after + 1, raft.lastIndex, 1e9).map((entry) => {
     const { origin, sequence } = readBatchHeader(entryPayload(entry))!;
@@ -221,7 +220,7 @@ const own = (call: number, bytes = 100, isUrgent = false): Parameters<Proposals[
   isUrgent,
 });
 
-test("a leader that cannot propose everything takes turns between its own callers and other members", () => {
+test("under backpressure, a leader alternates between its own callers and other members", () => {
   const raft = leading(1);
   const { proposals } = create();
   const { lastIndex } = raft;
@@ -238,7 +237,7 @@ test("a leader that cannot propose everything takes turns between its own caller
   assert.deepEqual(proposed(raft, lastIndex), ["own 1", "forwarded 1", "own 2", "forwarded 2", "own 3", "forwarded 3"]);
 });
 
-test("urgent writes are proposed first, and do not wait for the record store", () => {
+test("urgent writes are proposed first and do not wait for the record store", () => {
   const raft = leading();
   let isBehind = true;
   const { proposals } = create(() => isBehind);
@@ -255,7 +254,7 @@ test("urgent writes are proposed first, and do not wait for the record store", (
   assert.deepEqual(proposed(raft, lastIndex + 2).toSorted(), ["forwarded 1", "own 1"]);
 });
 
-test("a member forwards a bounded amount until it has applied some of it, but always forwards urgent writes", () => {
+test("a member limits its unapplied forwarded bytes, but always forwards urgent writes", () => {
   const raft = following();
   const { proposals, told } = create();
   for (let call = 1; call <= 10; call++) proposals.add(own(call, 3 << 20), 0);
@@ -272,12 +271,12 @@ test("a member forwards a bounded amount until it has applied some of it, but al
   assert.equal(told.forwards.length, 5);
 });
 
-test("a leader that has no room for another member's long writes still accepts its urgent ones", () => {
+test("a leader with no capacity for another member's large writes still accepts its urgent ones", () => {
   const raft = leading();
   const { proposals, told } = create(() => true);
   const { lastIndex } = raft;
-  // Callers of the other member give up after a while and write again. The leader still has what
-  // they gave up.
+  // The other member's callers time out and write again, while the leader still holds the abandoned
+  // batches.
   for (let ordinal = 1; ordinal <= 4; ordinal++) proposals.onForward(FOLLOWER, forward(raft.term, ordinal, 100, 3 << 20), raft);
   proposals.onForward(FOLLOWER, forward(raft.term, 1, 100, 100, true), raft);
   proposals.poll(raft, 0);

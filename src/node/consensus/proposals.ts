@@ -1,24 +1,23 @@
 /**
- * The writes of this node's callers on their way through consensus. While this node leads, it also
- * takes in the writes that other members forward to it.
+ * Drives local callers' writes through consensus. On the leader, it also accepts writes forwarded
+ * by other members.
  *
- * A batch is proposed in one term at a time, and its entry carries that term. In the log, entries
- * of a term lie before those of later terms. So once this node has applied an entry of a later term
- * without having met the batch, the batch can never be applied. Then it is proposed again, in the
- * new term, and no caller is told that the write may have happened. Forwarding keeps this rule: a
- * leader takes a batch only in the term that the forwarder named, in the order of its ordinals, and
- * only once.
+ * A batch is proposed in one term at a time, and its entry carries that term. Since terms never
+ * decrease along the log, once this node has applied an entry from a later term without seeing the
+ * batch, the batch can never be applied. It is then reproposed in the new term, and the caller
+ * never sees an ambiguous outcome. Forwarding preserves this rule: a leader accepts a batch only in
+ * the term that the forwarder named, in ordinal order, and only once.
  *
- *   1. A forwards batch 7 to leader B in term 4. B crashes. C leads in term 5 and commits its empty
- *      entry.
- *   2. A applies the entry of term 5. If B's entry with batch 7 had survived, A would have applied
- *      it before.
- *   3. A proposes batch 7 again, to C, in term 5. If B returns and still appends it in term 4, it
- *      cannot be committed.
+ *   1. A forwards batch 7 to leader B in term 4. B crashes. C becomes leader in term 5 and commits
+ *      its empty entry.
+ *   2. A applies the term 5 entry. Had B's entry for batch 7 survived, A would already have applied
+ *      it.
+ *   3. A reproposes batch 7 to C in term 5. Even if B returns and appends it in term 4, that entry
+ *      cannot commit.
  *
- * When a snapshot replaces the state, nobody can tell whether a batch is in it. But the commands
- * have numbers in a session (node-session.ts). So the batch is proposed again. The members apply it
- * if they have not done so, and otherwise repeat their first answer.
+ * After a snapshot replaces the state, it is unknown whether the snapshot includes a batch.
+ * Reproposing is still safe because its commands have session sequence numbers (node-session.ts):
+ * members apply it if they have not yet, and otherwise return the original result.
  */
 import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import { BATCH_PREFIX_BYTES, writeBatchHeader } from "../../core/batch.ts";
@@ -39,103 +38,101 @@ interface Batch extends ResultDelivery {
   readonly call: CallId;
   readonly commands: number;
   readonly timeoutMs: number;
-  /** The commands have numbers in a session of their caller. */
+  /** Whether the commands are numbered in their caller's own session. */
   readonly inSessions?: boolean | undefined;
   readonly isUrgent: boolean;
-  /** In the node's clock. */
+  /** On the node's clock. */
   readonly deadline: number;
   record: Uint8Array;
-  /** The term in which the batch was proposed or forwarded. 0 while it waits. */
+  /** The term in which the batch was proposed or forwarded, or 0 while queued. */
   term: number;
-  /**
-   * The place of the batch among those that were forwarded in that term. 0 if it was proposed here.
-   */
+  /** Position among the batches forwarded in that term, or 0 if proposed locally. */
   ordinal: number;
-  /** The batch was forwarded on the lane of urgent batches. */
+  /** Whether the batch was forwarded on the urgent lane. */
   isApart: boolean;
-  /** The numbers of the commands in this node's session. */
+  /** The commands' sequence numbers in this node's session. */
   stamp: Stamp | undefined;
   /**
-   * The batch may have been applied before. Its caller is told so if it fails, and the batch keeps
-   * its numbers.
+   * Whether the batch may already have been applied. If so, it keeps its sequence numbers, and a
+   * failure reports the ambiguity to the caller.
    */
   isAgain: boolean;
 }
 
 export interface ProposalsOptions {
-  /** Returns the id of this member. A member that replaces a lost one gets it late. */
+  /** Returns this member's ID, which is assigned late when it replaces a lost member. */
   readonly memberId: () => MemberId;
   readonly bootId: number;
   readonly resendMs: number;
   /**
-   * The most bytes of batches that wait or are under way. A call beyond them is refused at once.
+   * Maximum bytes of queued and in-flight batches. Calls beyond it are rejected immediately.
    * Default: 256 MiB.
    */
   readonly pendingBytesMax?: number;
-  /** Judges whether there is space for what is to be proposed. Default: there always is. */
+  /** Checks proposals against the available space. Default: unlimited. */
   readonly space?: Pick<Quota, "shortOf" | "error" | "withoutGrowth" | "onProposed">;
-  /** Numbers the commands. Default: they have no numbers. */
+  /** Assigns sequence numbers to commands. Default: unnumbered. */
   readonly session?: NodeSession | undefined;
-  /** Tells whether the state holds back what callers write (ReplicatedState.holdsCalls). */
+  /** Returns whether the state is holding back callers' writes (ReplicatedState.holdsCalls). */
   isHeld(): boolean;
   /**
-   * Tells whether the copy of the state on this node's disk lacks so much that a leader proposes
-   * nothing. Default: it never does.
+   * Returns whether the on-disk copy of the state lags so far that a leader stops proposing.
+   * Default: never.
    */
   isCopyBehind?(): boolean;
   /** Returns whether the thread of a call has too many unread results. Default: it never has. */
   isBehind?(call: CallId): boolean;
-  /** Tells whether this node knows a leader. */
+  /** Returns whether this node knows a leader. */
   isLed(): boolean;
   send(to: MemberId, lane: "urgent" | "bulk", frame: readonly Uint8Array[]): boolean;
   fail(call: CallId, error: EngineError): void;
 }
 
 /**
- * The batches that were forwarded to the leader of one term. Urgent batches have a lane of their
- * own. So they need not wait until the leader has room for long ones.
+ * Batches forwarded to one term's leader. Urgent batches have their own lane, so that they need not
+ * wait until the leader has capacity for large ones.
  */
 interface Lane {
   readonly isApart: boolean;
   /** The ordinal of the next batch. */
   next: number;
-  /** Lists the batches that the leader has not acknowledged, in the order of the ordinals. */
+  /** Batches not yet acknowledged by the leader, in ordinal order. */
   sent: { readonly sequence: number; readonly ordinal: number }[];
 }
 
 const PENDING_BYTES_MAX = 256 << 20;
 /**
- * Renewals of leases may exceed the bound on pending bytes by this much, and changes of accounts by
- * twice as much. So other writes cannot end leases, and nobody can keep an administrator out.
+ * Lease renewals may exceed the pending-bytes limit by this much, and auth changes by twice as
+ * much, so that other writes can neither expire leases nor lock out an administrator.
  */
 const RESERVED_BYTES = 4 << 20;
 /**
- * While a round is under way, the leader gathers writes for the next one, because a group of writes
- * costs about as much as a single one. It gathers for no longer than this. So members that are far
- * apart can have several rounds under way.
+ * Maximum batching delay. While a replication round is in flight, the leader accumulates writes for
+ * the next, because a group costs about as much as a single write. The cap lets geographically
+ * distant members pipeline several rounds.
  */
 const HELD_MS_MAX = 1;
 const NOTHING = new UrgentFirst<never>();
 
 export class Proposals implements TurnPart, PendingCalls {
   readonly #options: ProposalsOptions;
-  /** The sequences of the batches that wait to be proposed or forwarded. */
+  /** Sequence numbers of the batches waiting to be proposed or forwarded. */
   readonly #waiting = new UrgentFirst<number>();
   readonly #wide = new WideWrites();
   readonly #batches = new Map<number, Batch>();
   readonly #calls = new Map<CallId, number>();
-  /** Holds the writes that other members have forwarded, while this node leads. */
+  /** Writes forwarded by other members while this node is leader. */
   readonly #others: ForwardedWrites;
-  /** This node's own writes and those of the others take turns. */
+  /** Alternates between local and forwarded writes. */
   #isOthersTurn = false;
-  /** The lanes hold what was forwarded in #forwardTerm. */
+  /** The batches forwarded in #forwardTerm. */
   readonly #lanes: readonly [urgent: Lane, other: Lane] = [
     { isApart: true, next: 1, sent: [] },
     { isApart: false, next: 1, sent: [] },
   ];
   #forwardTerm = 0;
   #forwardTo: MemberId | undefined;
-  /** The bytes of the batches that were forwarded in that term and are not applied yet. */
+  /** Bytes forwarded in that term and not yet applied. */
   #forwardBytes = 0;
   #resendAt = Number.POSITIVE_INFINITY;
   #proposedAt = Number.NEGATIVE_INFINITY;
@@ -143,13 +140,13 @@ export class Proposals implements TurnPart, PendingCalls {
   #nextSequence = 1;
   #pendingBytes = 0;
   /**
-   * A caller of this node has written something. The node's own writes need no session: they do no
-   * harm if they are applied twice.
+   * Set when a local caller writes. Internal writes need no session, because applying them twice is
+   * harmless.
    */
   #wantsSession = false;
   /**
-   * Nothing is forwarded until this node has caught up once. It has no session before that, so a
-   * snapshot would hide what has become of its writes.
+   * Nothing is forwarded until this node first catches up. Before that it has no session, so a
+   * snapshot would hide the outcome of its writes.
    */
   #hasCaughtUp = false;
 
@@ -165,12 +162,12 @@ export class Proposals implements TurnPart, PendingCalls {
   /** The number of writes that failed without a result from the log. The node adds those that it rejects without a quorum. */
   failed = 0;
 
-  /** Nothing waits, nothing has to be sent again, and nothing was taken in for other members. */
+  /** Returns whether nothing is queued, awaiting resend, or accepted on behalf of other members. */
   isIdle(): boolean {
     return this.#batches.size === 0 && this.#waiting.length === 0 && !this.#awaitsAck() && this.#others.isIdle();
   }
 
-  /** The leader has not acknowledged everything that was forwarded. */
+  /** Returns whether any forwarded batch is still unacknowledged. */
   #awaitsAck(): boolean {
     return this.#lanes[0].sent.length > 0 || this.#lanes[1].sent.length > 0;
   }
@@ -179,10 +176,7 @@ export class Proposals implements TurnPart, PendingCalls {
     return this.#lanes[isApart ? 0 : 1];
   }
 
-  /**
-   * When a batch must be sent again that the leader has not acknowledged, or when a batch leaves
-   * that was held back.
-   */
+  /** The next time to resend an unacknowledged batch or release a delayed one. */
   deadline(): number {
     return this.#wide.mayAdmit && this.#wide.hasHeldBack ? 0 : Math.min(this.#resendAt, this.#heldUntil);
   }
@@ -203,7 +197,7 @@ export class Proposals implements TurnPart, PendingCalls {
   ): void {
     const { pendingBytesMax = PENDING_BYTES_MAX } = this.#options;
     const reservedBytes = call.isOfAccounts === true ? 2 * RESERVED_BYTES : call.isUrgent === true ? RESERVED_BYTES : 0;
-    // What the node itself writes is short, and there are few such writes at a time.
+    // Internal writes are exempt, because they are small and few.
     if (call.call >= 0 && this.#pendingBytes + call.record.byteLength > pendingBytesMax + reservedBytes) {
       this.#options.fail(
         call.call,
@@ -219,8 +213,8 @@ export class Proposals implements TurnPart, PendingCalls {
     const sequence = this.#nextSequence++;
     this.#pendingBytes += call.record.byteLength;
     this.#batches.set(sequence, {
-      // The fields are named one by one, because calls come with fields in several orders. A copy
-      // of such an object takes V8 some ten microseconds.
+      // List the fields explicitly. Calls arrive with their fields in varying order, and V8 takes
+      // about ten microseconds to copy such an object.
       call: call.call,
       commands: call.commands,
       timeoutMs: call.timeoutMs,
@@ -256,20 +250,20 @@ export class Proposals implements TurnPart, PendingCalls {
     if (sequence !== undefined) this.#forget(sequence);
   }
 
-  /** Returns the call that waits for the results of this batch, or undefined. */
+  /** Returns the call waiting for this batch's results, if any. */
   callOf(header: { readonly origin: MemberId; readonly bootId: number; readonly sequence: number }): CallId | undefined {
     if (header.origin !== this.#options.memberId() || header.bootId !== this.#options.bootId) return undefined;
     return this.#batches.get(header.sequence)?.call;
   }
 
   /**
-   * The batch was applied. Returns true if its session had ended, so that the members have not
-   * applied it. Then it goes on without a session, and its caller waits on.
+   * Handles an applied batch. Returns true if it had no effect because its session had expired, in
+   * which case it is retried without a session while its caller keeps waiting.
    */
   onApplied(header: { readonly sequence: number }, results: Uint8Array): boolean {
     const batch = this.#batches.get(header.sequence);
-    // If the batch was forwarded twice in this term, the first one may have been applied. That says
-    // nothing about the batches between the two.
+    // If the batch was forwarded twice in this term, the applied copy may be the first, which
+    // implies nothing about the batches between the two.
     if (batch !== undefined && batch.ordinal > 0 && batch.term === this.#forwardTerm && !batch.isAgain)
       this.#release(this.#laneOf(batch), batch.ordinal);
     const { session } = this.#options;
@@ -286,14 +280,14 @@ export class Proposals implements TurnPart, PendingCalls {
     return false;
   }
 
-  /** The batch waits again, and has no place in any log. */
+  /** Marks the batch as queued again, and no longer in any log. */
   #unplace(batch: Batch): void {
     if (batch.ordinal > 0 && batch.term === this.#forwardTerm) this.#forwardBytes -= batch.record.byteLength;
     batch.term = 0;
     batch.ordinal = 0;
   }
 
-  /** The leader has received all batches of the lane up to and including this ordinal. */
+  /** Records that the leader has received the lane's batches through this ordinal. */
   #release({ sent }: Lane, ordinal: number): void {
     let taken = 0;
     while (taken < sent.length && sent[taken]!.ordinal <= ordinal) taken++;
@@ -302,15 +296,15 @@ export class Proposals implements TurnPart, PendingCalls {
   }
 
   /**
-   * An entry of this term was applied. All batches that were proposed in earlier terms and not met
-   * can never be applied. They are proposed again.
+   * Called when an entry from this term has been applied. Batches from earlier terms that have not
+   * been seen can never be applied, so they are reproposed.
    */
   onTermApplied(term: number): void {
     const again: number[] = [];
     for (const [sequence, batch] of this.#batches) {
       if (batch.term === 0 || batch.term >= term) continue;
       this.#unplace(batch);
-      // The old bytes may still lie in a socket, or be on their way to the disk.
+      // Copy, because a socket or a pending disk write may still reference the old bytes.
       batch.record = batch.record.slice();
       again.push(sequence);
     }
@@ -319,9 +313,8 @@ export class Proposals implements TurnPart, PendingCalls {
   }
 
   /**
-   * A snapshot has replaced the state. Nobody can tell whether it contains the batches that were
-   * proposed before. Those with numbers are proposed again. The others fail, and their callers hear
-   * that they may have been applied.
+   * Called when a snapshot has replaced the state, which may or may not include the batches already
+   * proposed. Numbered batches are reproposed. The rest fail as possibly applied.
    */
   onStateReplaced(): void {
     const again: number[] = [];
@@ -347,7 +340,7 @@ export class Proposals implements TurnPart, PendingCalls {
     this.#waiting.addAgain(again);
   }
 
-  /** Passes on what waits: to Raft if this node leads, and otherwise to the leader. */
+  /** Submits queued batches to Raft if this node is leader, and otherwise forwards them. */
   poll(raft: Raft, now: number): void {
     if (this.#wide.hasHeldBack)
       for (const sequence of this.#wide.admit((call) => this.#options.isBehind?.(call) === true))
@@ -365,9 +358,9 @@ export class Proposals implements TurnPart, PendingCalls {
   }
 
   /**
-   * Proposes as much as Raft and the disk accept. Urgent batches are short, so they do not wait for
-   * the disk. Then this node's writes and those of the other members take turns, so that none of
-   * them waits for all of the others'.
+   * Proposes as much as Raft and the disk accept. Urgent batches go first and, being small, do not
+   * wait for the disk. Local and forwarded writes then alternate, so that neither starves the
+   * other.
    */
   #proposeAll(raft: Raft, now: number, isHeld: boolean): void {
     const others = this.#others.waiting;
@@ -382,7 +375,7 @@ export class Proposals implements TurnPart, PendingCalls {
     }
   }
 
-  /** Tells whether the writes of this node are held back for the next round. */
+  /** Returns whether local writes are being held for the next round. */
   #isGathering(raft: Raft, now: number): boolean {
     if (this.#waiting.length === 0) return false;
     if (raft.lastIndex > raft.commitIndex && now < this.#proposedAt + HELD_MS_MAX) {
@@ -393,10 +386,7 @@ export class Proposals implements TurnPart, PendingCalls {
     return false;
   }
 
-  /**
-   * Returns false if Raft accepts nothing more. To make room, the quota may propose something,
-   * too.
-   */
+  /** Returns false if Raft accepts no more. The quota may also propose entries to free space. */
   #propose(sequence: number, raft: Raft, now: number): boolean {
     const batch = this.#batches.get(sequence);
     if (batch === undefined || !this.#hasRoom(batch, sequence)) return true;
@@ -419,7 +409,8 @@ export class Proposals implements TurnPart, PendingCalls {
       if (batch === undefined || !this.#hasRoom(batch, sequence)) continue;
       this.#writeHeader(batch, sequence, now);
       batch.term = raft.term;
-      // A leader of level 1 knows only one lane. Nobody like it leads once the level is committed.
+      // A level 1 leader supports only one lane. No such member can lead once the level is
+      // committed.
       batch.isApart = batch.isUrgent && raft.configurationAt(raft.commitIndex).featureLevel >= MEMBERS_LEVEL;
       const lane = this.#laneOf(batch);
       batch.ordinal = lane.next++;
@@ -431,16 +422,16 @@ export class Proposals implements TurnPart, PendingCalls {
   }
 
   /**
-   * Refuses what finds no space. That is the whole batch, or only some of its commands; then the
-   * others go on. The batch was never proposed in a term that could still commit it. So it is true
-   * that nothing was changed.
+   * Rejects what does not fit: either the whole batch, or some commands while the rest proceed. The
+   * batch was never proposed in a term that could still commit it, so the rejection truly has no
+   * effect.
    */
   #hasRoom(batch: Batch, sequence: number): boolean {
     const { space } = this.#options;
     const short = space?.shortOf(batch.record, batch.commands) ?? "none";
     if (short === "none") return true;
-    // A batch that may have been applied before is refused in the log, because only there its first
-    // answer is known.
+    // A batch that may already have been applied is rejected through the log, the only place where
+    // its original result is known.
     const record = short === "some" || batch.isAgain ? space!.withoutGrowth(batch.record, batch.commands) : undefined;
     if (record === undefined) {
       this.#fail(sequence, space!.error());
@@ -459,8 +450,7 @@ export class Proposals implements TurnPart, PendingCalls {
 
   #number(batch: Batch, session: NodeSession, now: number): void {
     const { stamp } = batch;
-    // The session of these numbers has ended, and the batch was never applied. So it gets new
-    // numbers.
+    // The session has expired and the batch was never applied, so renumber it.
     if (stamp !== undefined && !batch.isAgain && !session.holds(stamp)) {
       session.unstamp(batch.record, stamp);
       batch.stamp = undefined;
@@ -468,10 +458,7 @@ export class Proposals implements TurnPart, PendingCalls {
     if (batch.inSessions !== true) batch.stamp ??= session.stamp(batch.record, batch.commands, now);
   }
 
-  /**
-   * Sends everything again, in order, that the leader has not acknowledged. The leader ignores what
-   * it has already.
-   */
+  /** Resends all unacknowledged batches in order. The leader ignores duplicates. */
   #resend(raft: Raft, now: number): void {
     this.#resendAt = this.#awaitsAck() ? now + this.#options.resendMs : Number.POSITIVE_INFINITY;
     const term = this.#forwardTerm;
@@ -479,8 +466,8 @@ export class Proposals implements TurnPart, PendingCalls {
     if (term !== raft.term || raft.leader !== leader || leader === undefined) return;
     for (const { isApart, sent } of this.#lanes) {
       for (const { sequence, ordinal } of sent) {
-        // A batch keeps its place even if nobody waits for it any more. Without it, the leader
-        // would accept none of the later ones.
+        // An abandoned batch keeps its ordinal, because the leader would accept nothing after a
+        // gap.
         const { record, isUrgent } = this.#batches.get(sequence) ?? { record: this.#emptyRecord(sequence), isUrgent: isApart };
         if (!this.#options.send(leader, "bulk", encodeForward({ term, ordinal, record, isUrgent, isApart }))) return;
       }
@@ -494,7 +481,7 @@ export class Proposals implements TurnPart, PendingCalls {
     return record;
   }
 
-  /** The link to the leader is up again. Frames on the old link may be lost. */
+  /** Called when a peer connection is reestablished. Frames sent to the leader on the old one may be lost. */
   onLinkUp(peer: MemberId, now: number): void {
     if (peer === this.#forwardTo && this.#awaitsAck()) this.#resendAt = now;
   }
@@ -505,7 +492,7 @@ export class Proposals implements TurnPart, PendingCalls {
     this.#release(this.#laneOf(ack), ack.next - 1);
   }
 
-  /** Another member forwards a batch to this one. */
+  /** Handles a batch forwarded by another member. */
   onForward(from: MemberId, frame: Uint8Array, raft: Raft): void {
     this.#others.take(from, frame, raft);
   }
@@ -529,8 +516,7 @@ export class Proposals implements TurnPart, PendingCalls {
         );
       } else if (batch.deadline < next) next = batch.deadline;
     }
-    // Without a leader nothing is taken from this list, and batches that were given up would pile
-    // up in it.
+    // Without a leader this queue is never drained, so abandoned batches would accumulate.
     if (this.#waiting.length > 2 * this.#batches.size + 1_000) this.#waiting.filter((sequence) => this.#batches.has(sequence));
     return next;
   }

@@ -1,7 +1,7 @@
 /**
- * Does what Raft asks of its node (core/raft/ready.ts states the order). Some messages leave at
- * once, while the log is written. Messages that promise something about this disk leave when the
- * write is on it.
+ * Performs the I/O that Raft requests, in the order documented in core/raft/ready.ts. Some messages
+ * are sent immediately, in parallel with the log write. Those that promise durability are sent
+ * after it completes.
  */
 import type { Message } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -24,23 +24,24 @@ const URGENT: ReadonlySet<Message["kind"]> = new Set<Message["kind"]>([
   "AppendEntriesReply",
 ]);
 
-/** A sync that takes this long is logged. So there is at most one such warning in a second. */
+/** Threshold for logging a slow sync, which also limits the warnings to one per second. */
 const SLOW_SYNC_MS = 1_000;
 
 /**
- * The node does not sync in its own thread while a lease or a key has less time to live than this.
- * A renewal counts from the turn that proposes it, so one that waited behind a stall would be too late.
+ * The node does not sync on its own thread while any lease or key has less TTL remaining than this.
+ * A renewal counts from the iteration that proposes it, so one stuck behind a stall would be too
+ * late.
  */
 const LEASE_MS_MIN = 5_000;
 
 /**
- * Entries that are held back for a follower may have this share of the log's reserve, usually half
- * a megabyte or more. If all disks fill up, the follower must still have room for them. Otherwise
- * it could never reach the deletions that follow.
+ * Fraction of the log's reserve that entries held back for a follower may occupy, usually half a
+ * megabyte or more. If all disks fill up, the follower must still have space for them, or it could
+ * never reach the deletions that follow.
  */
 const HELD_SHARE = 1 / 16;
 
-/** A log write of which Raft is told when it is on disk. */
+/** A log write to report to Raft once it is durable. */
 interface Persisted {
   readonly vote: Vote | undefined;
   readonly last: { readonly index: number; readonly term: number } | undefined;
@@ -52,10 +53,7 @@ export class RaftOutput implements TurnPart {
   readonly #snapshots: Snapshots;
   #persisted: Persisted[] = [];
   #persisting = 0;
-  /**
-   * When each log write that is under way was handed to the storage, the oldest first. The storage
-   * bounds how many there are.
-   */
+  /** Submission times of the in-flight log writes, oldest first. Storage limits their number. */
   #began: number[] = [];
   #heldMessages: Message[] = [];
   #warnedOfMs = 0;
@@ -74,12 +72,12 @@ export class RaftOutput implements TurnPart {
     this.#snapshots = snapshots;
   }
 
-  /** The time since which the disk owes the oldest write. Infinity if it owes none. */
+  /** Start time of the oldest in-flight write, or Infinity if there is none. */
   get writingSince(): number {
     return this.#began[0] ?? Number.POSITIVE_INFINITY;
   }
 
-  /** Tells Raft which log writes have reached the disk since the last turn. */
+  /** Reports to Raft the log writes that became durable since the last iteration. */
   settle(raft: Raft): void {
     if (this.#persisted.length === 0) return;
     for (const { vote, last } of this.#persisted.splice(0)) {
@@ -101,11 +99,11 @@ export class RaftOutput implements TurnPart {
     raft.boundHeld(storage.reserveBytes * HELD_SHARE);
     while (raft.hasReady()) {
       const ready = raft.takeReady();
-      // This comes before any message leaves. An answer on another member may depend on the new
-      // commit index, and a lease read here must not fall behind it.
+      // Must precede any send. A response on another member may depend on the new commit index, and
+      // a local lease read must not lag behind it.
       state.onRaftMoved(raft);
       for (const message of ready.messages) this.#send(message);
-      // Waking the disk's thread takes long, so the other members get their messages first.
+      // Waking the disk thread is slow, so flush the messages to peers first.
       if (ready.messages.length > 0 && ready.entries.length > 0) this.#context.transport?.flush();
       if (!this.#persistAtOnce(ready, raft)) this.#persist(ready, now);
       for (const readState of ready.readStates) this.#reads.onReadState(readState, now);
@@ -127,13 +125,15 @@ export class RaftOutput implements TurnPart {
   }
 
   /**
-   * Lets a member that is alone write in this thread, so that the same turn commits the entries and
-   * answers their callers. With other members it must not: a sync that stalls would stop its heartbeats.
+   * Appends on this thread in a single-member cluster, so that one iteration commits the entries
+   * and responds to their callers. With other members this is unsafe, because a stalled sync would
+   * stop heartbeats.
    */
   #persistAtOnce({ vote, entries, messagesAfterPersist }: Ready, raft: Raft): boolean {
     if (!raft.isAlone || vote !== undefined || messagesAfterPersist.length > 0) return false;
     const { state, storage } = this.#context;
-    // Nothing that is durable already may wait behind this sync. Callers could not read shared memory either.
+    // Nothing already durable may wait behind this sync. Callers would also be unable to read
+    // shared memory.
     if (this.#persisting > 0 || this.#persisted.length > 0 || state.appliedIndex < raft.commitIndex) return false;
     if ((state.nextDue() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + LEASE_MS_MIN) return false;
     if (storage.appendAtOnce?.(entries) !== true) return false;
@@ -150,8 +150,8 @@ export class RaftOutput implements TurnPart {
       else this.#heldMessages.push(...messagesAfterPersist);
       return;
     }
-    // Messages that were held for earlier writes can wait for this write too, because it reaches
-    // the disk no sooner than they do.
+    // Messages held for earlier writes can wait for this one too, since it becomes durable no
+    // sooner than they do.
     const messages = this.#heldMessages.length === 0 ? messagesAfterPersist : [...this.#heldMessages, ...messagesAfterPersist];
     this.#heldMessages = [];
     const entry = entries.at(-1);
@@ -160,15 +160,16 @@ export class RaftOutput implements TurnPart {
     this.#began.push(now);
     this.#context.storage.append({ vote, entries }).then(
       () => this.#onPersisted({ vote, last }, messages),
-      // Raft believes that these entries are on their way to the disk, and they are not. So this
-      // node can promise nothing any more.
+      // Raft assumes that these entries are being persisted. They are not, so this node can make no
+      // further promises.
       (error: unknown) => this.#context.fail(asEngineError(error)),
     );
   }
 
   /**
-   * Sends the messages that waited for a write. A turn follows only if something else waits for the
-   * disk. So an append usually costs a follower one turn instead of two.
+   * Sends the messages that were waiting for a write. An iteration is scheduled only if something
+   * else is waiting for the disk, so an append usually costs a follower one iteration instead of
+   * two.
    */
   #onPersisted(persisted: Persisted, messages: readonly Message[]): void {
     this.#persisting--;
@@ -184,7 +185,7 @@ export class RaftOutput implements TurnPart {
     if (persisted.vote !== undefined || this.#context.raft?.awaitsDisk === true) this.#context.wake();
   }
 
-  /** Warns once of each sync that was slow, also if several writes have shared it. */
+  /** Warns once per slow sync, even if several writes shared it. */
   #warnOfSlowSync(): void {
     const { syncMs } = this.#context.storage;
     if (syncMs < SLOW_SYNC_MS || syncMs === this.#warnedOfMs) return;

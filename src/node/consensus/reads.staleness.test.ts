@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createTestCluster } from "../../testing/test-cluster.ts";
 
-test("a member that is cut off answers eventual reads only while its data are not older than the caller allows", async () => {
+test("a partitioned member serves eventual reads only while its data is within the caller's staleness limit", async () => {
   const cluster = await createTestCluster({ seed: 5 });
   const leader = await cluster.leader();
   const follower = cluster.engines.find((engine) => engine !== leader)!;
@@ -13,8 +13,7 @@ test("a member that is cut off answers eventual reads only while its data are no
       .get("k", { consistency: "eventual", timeoutMs, ...(stalenessMsMax === undefined ? {} : { stalenessMsMax }) })
       .then((kv) => kv?.text());
   await follower.get("k", { consistency: "eventual", minRevision: revision });
-  // This read has heard from the leader. The answer is good enough for the next read for two
-  // seconds.
+  // This read confirms with the leader, which keeps the data fresh enough for the next two seconds.
   assert.equal(await read(2_000), "before");
   cluster.partition([follower.name], others);
   await leader.put("k", "after");
@@ -28,7 +27,7 @@ test("a member that is cut off answers eventual reads only while its data are no
   await cluster.close();
 });
 
-test("a leader and a follower answer many reads with a limit on staleness", async () => {
+test("a leader and a follower serve many bounded-staleness reads", async () => {
   const cluster = await createTestCluster({ seed: 6 });
   const leader = await cluster.leader();
   const follower = cluster.engines.find((engine) => engine !== leader)!;

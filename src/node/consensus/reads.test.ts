@@ -3,7 +3,7 @@ import { test } from "node:test";
 import type { Raft } from "../../core/raft/raft.ts";
 import { Reads } from "./reads.ts";
 
-test("reads that are held back do not ask for a turn of the node", () => {
+test("held reads do not request a node iteration", () => {
   const asked: number[] = [];
   const raft = { leaseUntil: () => 0, requestRead: (id: number) => asked.push(id) } as unknown as Raft;
   let isHeld = true;

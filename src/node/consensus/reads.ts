@@ -1,9 +1,9 @@
 /**
- * The reads of this node's callers. All linearizable reads of one turn share one read index (thesis
- * 6.4). Reads that need no round are answered in the turn in which they arrive. Each answer is
- * computed when this node has applied everything that the answer must contain.
+ * Serves local callers' reads. All linearizable reads in one iteration share one read index (thesis
+ * 6.4). Reads that need no round trip are served in the iteration in which they arrive. Each
+ * response is computed once this node has applied everything that it must reflect.
  *
- * A node that starts may be behind what it served before: its store lags, and entries are applied
+ * A restarted node may be behind what it served before: its store lags, and entries are applied
  * before they are synced locally. Recording the applied index would cost reads a sync. Instead the
  * node requests one read index at startup, and eventual reads wait until that is applied.
  */
@@ -12,29 +12,27 @@ import type { PendingCalls, TurnPart } from "../context/node-part.ts";
 import { EngineError } from "../../errors.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 
-/** One call, or a batch of calls that are answered together. */
+/** One call, or a batch of calls that share a response. */
 export interface PendingRead {
   readonly call: CallId;
   readonly consistency: Consistency;
   readonly minRevision: number;
-  /** Only with "eventual": how old the answer may be. */
+  /** Maximum staleness of the response. Only for "eventual". */
   readonly stalenessMsMax?: number | undefined;
   readonly timeoutMs: number;
-  /** In the node's clock. */
+  /** On the node's clock. */
   readonly deadline: number;
-  /** Computes the answer from the present state, and sends it. */
+  /** Computes the response from the current state and sends it. */
   serve(): void;
 }
 
 export interface ReadsOptions {
-  /** Returns how far the state has come. */
+  /** Returns the applied index and revision. */
   applied(): { readonly index: number; readonly revision: number };
   fail(call: CallId, error: EngineError): void;
-  /**
-   * Tells whether the state holds back all reads but eventual ones (ReplicatedState.holdsCalls).
-   */
+  /** Returns whether the state is holding back all but eventual reads (ReplicatedState.holdsCalls). */
   isHeld(): boolean;
-  /** A clock that goes on while the machine is suspended. */
+  /** A clock that keeps running while the machine is suspended. */
   wallNow(): number;
 }
 
@@ -53,22 +51,22 @@ interface Fresh {
 export const NOT_CAUGHT_UP =
   "This member has not caught up since it started. To read its local state anyway, set stalenessMsMax: Infinity";
 
-/** The id of the request for the first read index. */
+/** Request ID of the startup read index. */
 const START_REQUEST = 1;
 
 export class Reads implements TurnPart, PendingCalls {
   readonly #options: ReadsOptions;
-  /** Reads that have arrived, or that must be asked for again. */
+  /** New reads, and reads to retry. */
   #arrived: PendingRead[] = [];
-  /** Reads that wait for their read index, by the id of the request. */
+  /** Reads waiting for their read index, by request ID. */
   readonly #asked = new Map<number, Group>();
-  /** Reads that wait until this node has applied an index or a revision. */
+  /** Reads waiting for this node to apply an index or revision. */
   #applying: { readonly read: PendingRead; readonly index: number }[] = [];
   readonly #cancelled = new Set<CallId>();
   #nextRequest = START_REQUEST + 1;
   /**
-   * Everything that was committed at the time `at` lies at or below `index`. Both clocks are from
-   * when the read index was requested.
+   * Everything committed by time `at` is at or below `index`. Both timestamps are from when the
+   * read index was requested.
    */
   #fresh: Fresh = { at: Number.NEGATIVE_INFINITY, wallAt: Number.NEGATIVE_INFINITY, index: 0 };
   /** The first read index since startup. No earlier process has applied more. */
@@ -76,8 +74,8 @@ export class Reads implements TurnPart, PendingCalls {
   #isStartRequested = false;
   #askAt = 0;
   /**
-   * The reads in #arrived wait until the state no longer holds them back. That brings a turn by
-   * itself.
+   * Whether the state is holding back the reads in #arrived. Releasing them schedules an iteration
+   * automatically.
    */
   #isHeld = false;
   readonly #retryMs: number;
@@ -97,7 +95,7 @@ export class Reads implements TurnPart, PendingCalls {
     return this.#arrived.length === 0 && !this.#needsStartIndex(raft);
   }
 
-  /** When the reads have to be asked for again that found no leader. */
+  /** The next time to retry reads that found no leader. */
   deadline(raft: Raft): number {
     return (this.#arrived.length > 0 && !this.#isHeld) || this.#needsStartIndex(raft) ? this.#askAt : Number.POSITIVE_INFINITY;
   }
@@ -116,8 +114,8 @@ export class Reads implements TurnPart, PendingCalls {
   }
 
   /**
-   * Asks for a read index for all reads that arrived in this turn. `now` was read after the last of
-   * them arrived.
+   * Requests one read index for all reads in this iteration. `now` was sampled after the last one
+   * arrived.
    */
   poll(raft: Raft, now: number): void {
     if (this.#needsStartIndex(raft) && now >= this.#askAt) {
@@ -132,7 +130,7 @@ export class Reads implements TurnPart, PendingCalls {
     for (const read of arrived) {
       if (read.consistency === "eventual" && this.#isFresh(read, raft, now)) this.#await(read, this.#freshIndex(read));
       else if (held) this.#arrived.push(read);
-      // The lease is valid now, so the answer must contain everything that is committed now.
+      // The leader lease is valid, so the response must reflect everything committed as of now.
       else if (read.consistency === "lease" && raft.leaseUntil() > now) this.#await(read, raft.commitIndex);
       else linearizable.push(read);
     }
@@ -156,7 +154,7 @@ export class Reads implements TurnPart, PendingCalls {
     if (group === undefined) return;
     this.#asked.delete(state.requestId);
     if (state.index === undefined) {
-      // There was no leader that could tell. The reads are asked for again until their deadlines.
+      // No leader could provide a read index. Retry the reads until their deadlines.
       this.#arrived = this.#arrived.concat(group.reads);
       this.#askAt = now + this.#retryMs;
       return;
@@ -166,10 +164,10 @@ export class Reads implements TurnPart, PendingCalls {
   }
 
   /**
-   * Tells whether the state of this node is young enough for an eventual read. A heartbeat proves
-   * nothing, because it may have waited in a socket for any time. A read index proves that
-   * everything committed before its request is known here. One read index serves all reads until it
-   * is too old. A read that finds none asks for one, as a linearizable read does.
+   * Returns whether the local state is fresh enough for an eventual read. A heartbeat proves
+   * nothing, because it may have sat in a socket indefinitely. A read index proves that everything
+   * committed before its request is known here, and serves all reads until it is too old. A read
+   * that finds none requests one, like a linearizable read.
    */
   #isFresh({ stalenessMsMax }: PendingRead, raft: Raft, now: number): boolean {
     if (stalenessMsMax === undefined) return this.#startIndex !== undefined;
@@ -192,7 +190,7 @@ export class Reads implements TurnPart, PendingCalls {
     else this.#applying.push({ read, index });
   }
 
-  /** The state has changed. */
+  /** Called when the state has changed. */
   onApplied(): void {
     if (this.#applying.length === 0) return;
     const applied = this.#options.applied();
@@ -232,14 +230,14 @@ export class Reads implements TurnPart, PendingCalls {
       else if (reads.length < group.reads.length) this.#asked.set(id, { ...group, reads });
     }
     this.#applying = this.#applying.filter(({ read }) => keep(read, "queue"));
-    // All cancelled reads that were still waiting are gone now. The ids that are left belong to
-    // reads that were answered before they were cancelled.
+    // All canceled reads that were still pending are now gone. The remaining IDs belong to reads
+    // that were served before being canceled.
     this.#cancelled.clear();
     if (this.#arrived.length > 0) next = Math.min(next, Math.max(now + 1, this.#askAt));
     return next;
   }
 
-  /** `waitedFor` is "queue" if this node has not applied what the answer must contain. */
+  /** `waitedFor` is "queue" if this node has not applied what the response must reflect. */
   #timedOut(
     { minRevision, timeoutMs, consistency, stalenessMsMax }: PendingRead,
     waitedFor: "leader" | "quorum" | "queue",

@@ -1,10 +1,7 @@
-/**
- * A queue in which urgent elements stand before all others, each kind in the order in which it
- * came.
- */
+/** A two-priority queue: urgent elements come first, and each priority is FIFO. */
 export class UrgentFirst<T> {
   #elements: (T | undefined)[] = [];
-  /** The first element stands here. */
+  /** Index of the first element. */
   #head = 0;
   /** The number of urgent elements. */
   #urgent = 0;
@@ -26,10 +23,7 @@ export class UrgentFirst<T> {
     else this.#elements.push(element);
   }
 
-  /**
-   * Adds elements that have waited before. They stand before all others, and none counts as
-   * urgent.
-   */
+  /** Requeues elements at the front. None of them counts as urgent. */
   addAgain(elements: readonly T[]): void {
     if (elements.length === 0) return;
     this.#elements = [...elements, ...this.#elements.slice(this.#head)];
@@ -37,7 +31,7 @@ export class UrgentFirst<T> {
     this.#urgent = 0;
   }
 
-  /** Removes the first element. There must be one. */
+  /** Removes the first element. The queue must not be empty. */
   removeFirst(): void {
     this.#elements[this.#head++] = undefined;
     if (this.#urgent > 0) this.#urgent--;

@@ -1,7 +1,7 @@
 /**
- * The messages between a caller's thread and the node's thread. They are plain data. Frequent calls
- * are packed into one buffer for each tick of the caller's event loop; rare calls are objects. Both
- * directions are bounded: calls by `pendingCallsMax`, and the events of watches by credit in bytes.
+ * The plain-data messages between a caller's thread and the node's thread. Frequent calls are
+ * packed into one buffer per event-loop tick, and rare ones are objects. Both directions have
+ * backpressure: calls are limited by `pendingCallsMax`, and watch events by byte credits.
  */
 // oxlint-disable-next-line no-restricted-imports -- a type alone
 import type { MessagePort } from "node:worker_threads";
@@ -26,18 +26,15 @@ export type Consistency = "linearizable" | "lease" | "eventual";
 /** As `stalenessMsMax`, this accepts any local state, even before a restarted node has caught up. */
 export const ANY_STALENESS: number = Number.MAX_SAFE_INTEGER;
 
-/**
- * Names one call, or one batch of calls that are answered together. An id is never used twice while
- * the node is open.
- */
+/** Identifies one call, or one batch of calls that share a response. Never reused while the node is open. */
 export type CallId = number;
 
 export type ToNode =
   /**
-   * `record` is a command batch with free space for its headers. The node may write to it from now
-   * on. `inSessions` says that the caller has numbered the commands itself, in a session of its
-   * own. Then it may send the same batch again, here or to another member, and it is applied once.
-   * An urgent batch, such as the renewal of a lease, leaves before all that is not urgent.
+   * `record` is a command batch with space reserved for its headers, which the node may now write
+   * to. `inSessions` means that the caller numbered the commands in its own session, so it can
+   * resend the batch to any member and have it applied only once. An urgent batch, such as a lease
+   * renewal, is sent ahead of all others.
    */
   | {
       readonly kind: "write";
@@ -47,7 +44,7 @@ export type ToNode =
       readonly timeoutMs: number;
       readonly inSessions?: boolean | undefined;
       readonly isUrgent?: boolean | undefined;
-      /** An administrator changes accounts. Such a batch keeps its place, but has reserved capacity. */
+      /** An administrator's change to users and roles. The batch stays in order but has reserved capacity. */
       readonly isOfAccounts?: boolean | undefined;
       /** The batch has a wide command (core/kv/commands/wide-commands.ts). */
       readonly isWide?: boolean | undefined;
@@ -59,28 +56,28 @@ export type ToNode =
       readonly call: CallId;
       readonly reads: Uint8Array;
       readonly count: number;
-      /** The revision to read at. 0 means the present one. */
+      /** The revision to read at, or 0 for the current one. */
       readonly revision: number;
       /** Reads the values that a write's result has omitted: for each key, the version with this modRevision. */
       readonly modRevisions?: readonly number[] | undefined;
       readonly consistency: Consistency;
       readonly minRevision: number;
       /**
-       * Only with "eventual". The answer contains every write that was acknowledged at least this
-       * many milliseconds before the call.
+       * Only for "eventual". The response reflects every write acknowledged at least this many
+       * milliseconds before the call.
        */
       readonly stalenessMsMax?: number | undefined;
       readonly timeoutMs: number;
     }
   /**
-   * A packed transaction that only reads. It is answered by "written", because its results are
-   * packed like those of a transaction that writes.
+   * A packed read-only transaction. The response is "written", because its results are packed like
+   * those of a write transaction.
    */
   | {
       readonly kind: "readTxn";
       readonly call: CallId;
       readonly txn: Uint8Array;
-      /** A longer answer is refused. 0 means that only the node's own bound counts. */
+      /** Larger responses are rejected. 0 means that only the node's own limit applies. */
       readonly bytesMax: number;
       readonly consistency: Consistency;
       readonly minRevision: number;
@@ -92,28 +89,28 @@ export type ToNode =
       readonly call: CallId;
       readonly request: RangeRequest;
       /**
-       * The answer ends behind this many bytes and says `more`. 0 means that only the node's own
-       * bound counts.
+       * The response is cut off after this many bytes and sets `more`. 0 means that only the node's
+       * own limit applies.
        */
       readonly bytesMax: number;
-      /** Both describe a page of a longer range: see RangeOptions. */
+      /** Both describe one page of a larger range. See RangeOptions. */
       readonly isCounted?: boolean | undefined;
       readonly skip?: number | undefined;
       readonly consistency: Consistency;
       readonly minRevision: number;
       readonly stalenessMsMax?: number | undefined;
       /**
-       * Keeps the revision readable if the answer is cut, until this call is cancelled. The call's
-       * id names the pin.
+       * If the response is truncated, keeps the revision readable until this call is canceled. The
+       * call ID identifies the pin.
        */
       readonly pin: boolean;
-      /** The call whose pin the range is read at. 0 means that there is none. */
+      /** The call whose pinned revision to read at, or 0 for none. */
       readonly pinned: CallId;
       /** Limits the pins of the user who asks. */
       readonly quota?: UserQuota | undefined;
       readonly timeoutMs: number;
     }
-  /** Packed queries for a user's own state machine (user-machine/opaque-commands.ts). */
+  /** Packed queries for a custom state machine (user-machine/opaque-commands.ts). */
   | {
       readonly kind: "query";
       readonly call: CallId;
@@ -136,45 +133,35 @@ export type ToNode =
       readonly progressMs: number;
       readonly creditBytes: number;
     }
-  /** Allows each of these watches to be sent so many more bytes. */
+  /** Grants each of these watches additional send credit, in bytes. */
   | { readonly kind: "watchCredit"; readonly watches: ArrayLike<number>; readonly bytes: ArrayLike<number> }
   | { readonly kind: "watchProgress"; readonly watch: CallId }
-  /**
-   * The thread that `reader` belongs to has looked at so many bytes of answers to its reads and
-   * writes. It is not answered.
-   */
+  /** The thread that owns `reader` has consumed this many bytes of read and write responses. No response. */
   | { readonly kind: "taken"; readonly reader: CallId; readonly bytes: number }
   /**
-   * The caller has no more use for what it began under this id. A call is not answered, and a write
-   * that was not proposed yet is dropped. A watch, a backup, the renewal of a lease and the pin of
-   * a range end.
+   * Cancels whatever the caller started under this ID. A call gets no response, and a write not yet
+   * proposed is dropped. A watch, backup, lease keep-alive or range pin ends.
    */
   | { readonly kind: "cancel"; readonly call: CallId }
   | { readonly kind: "members"; readonly call: CallId; readonly timeoutMs: number }
-  /** Tells where clients reach this member from now on. It is not answered. */
+  /** Sets the client addresses that this member advertises. No response. */
   | { readonly kind: "announce"; readonly clientAddresses: readonly string[] }
-  /**
-   * Gives the certificates that links between members show from their next connection on. It is not
-   * answered.
-   */
+  /** Sets the certificates for future peer connections. No response. */
   | { readonly kind: "renewLinks"; readonly tls: TlsConfig }
-  /**
-   * Tells how the certificates of this process stand, for everybody who inspects the node. It is
-   * not answered.
-   */
+  /** Reports this process's certificate status, for inclusion in inspections. No response. */
   | {
       readonly kind: "certificates";
       readonly certificates: readonly CertificateStatus[];
       readonly peerPortWarning?: string | undefined;
     }
-  /** Asks for another leader. If `to` is undefined, the member whose log is furthest is to lead. */
+  /** Transfers leadership. If `to` is undefined, the target is the member with the most up-to-date log. */
   | { readonly kind: "moveLeader"; readonly call: CallId; readonly to: string | undefined; readonly timeoutMs: number }
   /**
-   * Asks the leader to remove, promote or demote a member, or to raise the feature level. If that
-   * level is 0, the node puts the newest in its place that any member knows.
+   * Asks the leader to remove, promote or demote a member, or to raise the feature level. The node
+   * replaces level 0 with the newest that any member supports.
    */
   | { readonly kind: "changeMember"; readonly call: CallId; readonly change: ClusterChange; readonly timeoutMs: number }
-  /** Asks for the ids of all leases. */
+  /** Lists the IDs of all leases. */
   | {
       readonly kind: "leases";
       readonly call: CallId;
@@ -185,7 +172,7 @@ export type ToNode =
   | {
       readonly kind: "lease";
       readonly call: CallId;
-      /** The lease's id: 16 lower-case hex digits. */
+      /** The lease ID, as 16 lower-case hex digits. */
       readonly lease: string;
       readonly keys: boolean;
       readonly consistency: Consistency;
@@ -193,70 +180,59 @@ export type ToNode =
       readonly timeoutMs: number;
     }
   /**
-   * Renews this lease from now on, until the call is cancelled. data/lease-deadline.ts explains
-   * `slot`, and data/application-pulse.ts explains `pulse`.
+   * Keeps this lease alive until the call is canceled. See data/lease-deadline.ts for `slot` and
+   * data/application-pulse.ts for `pulse`.
    */
   | {
       readonly kind: "keep";
       readonly call: CallId;
       readonly lease: string;
       readonly ttlMs: number;
-      /**
-       * When the request left whose answer came last: the grant, or a renewal. In the node's clock.
-       */
+      /** Send time, on the node's clock, of the most recently acknowledged grant or renewal. */
       readonly sentAt: number;
       readonly appLagMsMax: number;
       readonly slot: SharedArrayBuffer;
       readonly pulse: SharedArrayBuffer;
-      /** The renewals are judged as this caller's. Without it, they are the application's. */
+      /** The identity under which renewals are authorized. Defaults to the application. */
       readonly caller?: Caller | undefined;
     }
-  /** Asks for a copy of the accounts, and then for each change, until the call is cancelled. */
+  /** Subscribes to the auth store: a full copy, then every change until the call is canceled. */
   | { readonly kind: "followAccounts"; readonly call: CallId }
-  /** Asks whether auth is on, and for a list without passwords. It is a linearizable read. */
+  /** A linearizable read of whether auth is enabled, and of a list of users or roles without passwords. */
   | { readonly kind: "accounts"; readonly call: CallId; readonly list: "none" | "users" | "roles"; readonly timeoutMs: number }
-  /** Asks who has written these revisions, as far as this node has applied them. */
+  /** Looks up the authors of these revisions, as far as this node has applied them. */
   | { readonly kind: "authors"; readonly call: CallId; readonly revisions: readonly number[]; readonly timeoutMs: number }
-  /** Asks how this node stands. Without `limitsOf`, the answer has no limits of users and prefixes. */
+  /** Inspects the node. Per-user and per-prefix limits are included only with `limitsOf`. */
   | {
       readonly kind: "inspect";
       readonly call: CallId;
       readonly timeoutMs: number;
       readonly limitsOf?: "all" | { readonly user: string } | undefined;
     }
-  /**
-   * Asks for a hash over the key-value data at `revision`. 0 means the newest revision that this
-   * node has applied.
-   */
+  /** Hashes the key-value data at `revision`, or at the latest locally applied revision if 0. */
   | { readonly kind: "hash"; readonly call: CallId; readonly revision: number; readonly timeoutMs: number }
   /**
-   * Asks for the next piece of a backup. `backup` 0 begins a new one, which this call's id names
-   * from then on. Pieces come in the order in which they were asked for.
+   * Requests the next chunk of a backup. `backup` 0 starts a new one, identified from then on by
+   * this call's ID. Chunks arrive in request order.
    */
   | { readonly kind: "backup"; readonly call: CallId; readonly backup: CallId; readonly timeoutMs: number }
-  /**
-   * Attaches a further thread, whose first id is `call`. The node answers with "opened" or
-   * "failed".
-   */
+  /** Attaches another thread, whose first ID is `call`. The response is "opened" or "failed". */
   | { readonly kind: "attach"; readonly call: CallId }
-  /**
-   * Closes the node if it comes from the thread that opened it. From another thread it ends that
-   * thread's attachment.
-   */
+  /** Closes the node if sent by the thread that opened it. From any other thread, detaches that thread. */
   | { readonly kind: "close"; readonly timeoutMs: number };
 
 /**
- * A node that has just been opened applies its log again, and passes through earlier accounts on the
- * way. Until it has caught up, nobody may conclude from them that auth is off. "all": auth was on
- * when this member last knew. "data": the member is new, and knows nothing yet.
+ * A newly opened node replays its log and passes through old states of the auth store, so until it
+ * has caught up they cannot prove that auth is disabled. "all": auth was enabled when this member
+ * last knew. "data": the member is new and knows nothing yet.
  */
 export type AccountsDoubt = "all" | "data" | "none";
 
-/** The node sends this news to each thread that follows the accounts. */
+/** Updates sent to each thread that subscribes to the auth store. */
 export type AccountsNews =
-  /** `texts` are those of Accounts.copy(). They replace all that the thread had. */
+  /** `texts` come from Accounts.copy() and replace the thread's entire copy. */
   | { readonly kind: "copy"; readonly texts: readonly string[]; readonly doubt: AccountsDoubt }
-  /** `ageMs` says how long ago the change was proposed. */
+  /** `ageMs` is the time since the change was proposed. */
   | { readonly kind: "change"; readonly change: AccountChange; readonly caller: Caller | undefined; readonly ageMs: number }
   | { readonly kind: "caughtUp" };
 
@@ -264,11 +240,11 @@ export interface MembersState {
   readonly members: readonly (MemberRecord & { readonly role: "voter" | "learner" })[];
   readonly leader: string | undefined;
   readonly index: number;
-  /** The feature level of the cluster (core/levels.ts). */
+  /** The cluster's feature level (core/levels.ts). */
   readonly featureLevel: number;
 }
 
-/** The events of watches, as the node sends them. */
+/** Watch events, as sent by the node. */
 export type Watched = FromNode & { readonly kind: "watched" };
 
 export type NodePhase = "locking" | "replaying" | "loading" | "joining" | "catchingUp";
@@ -283,7 +259,7 @@ export type NodeState =
   | { readonly kind: "removed" }
   | { readonly kind: "closed" };
 
-/** A node reports this status whenever a part of it changes. */
+/** The node's status, reported whenever any part of it changes. */
 export interface NodeStatus {
   readonly state: NodeState;
   readonly name: string;
@@ -292,74 +268,71 @@ export interface NodeStatus {
   readonly role: "leader" | "follower" | "candidate" | "learner";
   readonly term: number;
   readonly leader: string | undefined;
-  /** It is true once the leader of this term has committed an entry, and this node knows it. */
+  /** Whether this node knows that the current term's leader has committed an entry. */
   readonly ready: boolean;
   /** Whether the state is at least as new as any that this member served before it started. */
   readonly hasCaughtUp?: boolean;
   readonly members: MembersState;
   readonly durable: boolean;
   readonly listening: string | undefined;
-  /** The address at which this member asks the others to find it. */
+  /** The peer address that this member advertises. */
   readonly peerAddress: string | undefined;
-  /** The other members that refuse what makes the data grow, as they have told this one. */
+  /** Peers that have reported that they reject writes that grow the data. */
   readonly fullMembers: readonly string[];
-  /** The other members whose data differ from those of the majority. */
+  /** Peers whose data diverges from the majority's. */
   readonly corruptMembers: readonly string[];
   /**
-   * Why there is no connection to other members, one text for each. For example "n2 at
-   * 10.0.0.2:2380: nobody listens there (ECONNREFUSED)".
+   * One message per unreachable peer, for example "n2 at 10.0.0.2:2380: nobody listens there
+   * (ECONNREFUSED)".
    */
   readonly linkProblems: readonly string[];
   /** The members that `linkProblems` describes. */
   readonly unreachableMembers?: readonly string[];
-  /** Auth is on, as far as this member has applied the log. Calls are not judged by this. */
+  /** Whether auth is enabled, as far as this member has applied the log. Not used for authorization. */
   readonly isAuthEnabled?: boolean;
 }
 
 /**
- * How a node stands, in more detail than its status. All values are from the turn in which it was
- * asked.
+ * A more detailed view of the node than its status. All values come from the iteration that served
+ * the request.
  */
 export interface NodeInspection {
   readonly term: number;
   readonly commitIndex: number;
   readonly appliedIndex: number;
   readonly revision: number;
-  /** The first revision that can be read. */
+  /** The oldest readable revision. */
   readonly compactRevision: number;
   readonly keys: number;
-  /** Logical bytes, history included. This is what the quota counts. */
+  /** Logical bytes including history, which is what the quota counts. */
   readonly dataBytes: number;
   readonly dataBytesMax: number;
-  /** Bytes of the files of the log and of the state. */
+  /** Total size of the log and state files. */
   readonly diskBytes: number;
   readonly isFull: boolean;
-  /** How many times a new leader was found since the node was opened. */
+  /** Number of new leaders seen since the node was opened. */
   readonly leaderChanges: number;
-  /**
-   * Batches of this node's callers: how many are under way, and how many were given up since the
-   * node was opened.
-   */
+  /** Local callers' batches: the number in flight, and the number abandoned since the node was opened. */
   readonly proposalsPending: number;
   readonly proposalsFailed: number;
   readonly watches: number;
-  /** One for each member to which this one keeps a link. */
+  /** One entry per peer to which this member maintains a connection. */
   readonly peers: readonly PeerTraffic[];
-  /** It is undefined where there is no disk. */
+  /** Undefined if there is no disk. */
   readonly diskTimes: { readonly sync: CallTimes; readonly commit: CallTimes } | undefined;
   readonly certificates: readonly CertificateStatus[];
-  /** Says, while auth is on, that the port for members lets others in too. */
+  /** Set if auth is enabled but the peer port also admits non-members. */
   readonly peerPortWarning: string | undefined;
   readonly featureLevels: FeatureLevelState;
-  /** The names of the learners that do not catch up. Only a leader knows them. */
+  /** Names of the learners that are not catching up. Known only to the leader. */
   readonly laggingLearners: readonly string[];
-  /** The limits that the call has asked for. */
+  /** The limits that the call requested. */
   readonly limits: readonly LimitInspection[];
 }
 
 /**
- * Holds what a member has counted for a limit. Operations count from when the limit was set, or
- * the member started.
+ * One member's usage counters for a limit. Operations are counted since the limit was set or the
+ * member started.
  */
 export interface LimitUse {
   readonly watches: number;
@@ -368,58 +341,55 @@ export interface LimitUse {
 }
 
 export interface LimitInspection extends AccountLimit {
-  /** Both are undefined if the limit bounds neither, or while they are counted. */
+  /** Both are undefined if the limit covers neither, or while they are being counted. */
   readonly keys: number | undefined;
   readonly bytes: number | undefined;
   /** Each is present only if its limit is set. */
   readonly held?: { readonly leases?: number; readonly sessions?: number };
-  /** The node does not know this. The caller's thread adds it. */
+  /** Filled in by the caller's thread, since the node does not know it. */
   readonly use?: LimitUse;
 }
 
-/** How the feature level of the cluster stands, as one member knows it. */
+/** One member's view of the cluster's feature level. */
 export interface FeatureLevelState {
-  /** The level of the cluster. */
+  /** The cluster's current level. */
   readonly cluster: number;
-  /** The highest level that any member knows, as far as this one has heard. */
+  /** The highest level that any member is known to support. */
   readonly newest: number;
-  /** The names of the members that do not know the newest level, or have not said so yet. */
+  /** Names of the members that do not support the newest level, or have not reported it yet. */
   readonly heldBackBy: readonly string[];
 }
 
-/** A certificate that this member shows, and how it stands. */
+/** The status of a certificate that this member presents. */
 export interface CertificateStatus {
-  /** Says who is shown the certificate: the other members, or the clients of a server. */
+  /** Whether the certificate is presented to peers or to a server's clients. */
   readonly use: "members" | "clients";
-  /**
-   * When the certificate expires, or the first authority that it rests on, in milliseconds since
-   * 1970.
-   */
+  /** Earliest expiry of the certificate and its CAs, in milliseconds since the Unix epoch. */
   readonly expiresAtMs: number;
   /**
-   * Why somebody should look after it. For example, it expires soon, or its new files are not
-   * valid.
+   * Why the certificate needs attention, for example that it expires soon or its replacement files
+   * are invalid.
    */
   readonly warning: string | undefined;
 }
 
 export type FromNode =
   /**
-   * `shared` is the memory from which callers' threads read without asking the node. A user's own
+   * `shared` is the memory that callers' threads read without going through the node. A custom
    * state machine has none.
    */
   | {
       readonly kind: "opened";
       readonly status: NodeStatus;
       readonly shared: SharedTableHandle | undefined;
-      /** The first id of a further thread. */
+      /** The first call ID of an attached thread. */
       readonly firstCall?: CallId;
     }
   | { readonly kind: "openFailed"; readonly error: WireError }
   | { readonly kind: "status"; readonly status: NodeStatus }
   | { readonly kind: "shared"; readonly shared: SharedTableHandle }
   | { readonly kind: "sharedGrowth"; readonly growth: SharedTableGrowth }
-  /** A line for the application's log. */
+  /** A message for the application's log. */
   | {
       readonly kind: "log";
       readonly level: "info" | "warn" | "error";
@@ -428,7 +398,7 @@ export type FromNode =
     }
   | { readonly kind: "written"; readonly call: CallId; readonly results: Uint8Array }
   | { readonly kind: "answers"; readonly call: CallId; readonly answers: Uint8Array }
-  /** `leftOut`: the reads that were not answered, packed, to be asked for again. */
+  /** `leftOut` holds the packed reads that were not served and must be resubmitted. */
   | { readonly kind: "read"; readonly call: CallId; readonly answers: Uint8Array; readonly leftOut?: Uint8Array }
   | {
       readonly kind: "range";
@@ -446,24 +416,21 @@ export type FromNode =
       readonly call: CallId;
       readonly isEnabled: boolean;
       readonly revision: number;
-      /** The listed users, as `{ user, roles }`, or roles, as `{ role, grants }`. Each is JSON. */
+      /** JSON for each listed user (`{ user, roles }`) or role (`{ role, grants }`). */
       readonly texts: readonly string[];
     }
-  /** The name is empty where the author is no user, or is forgotten. */
+  /** A name is empty if the author is not a user or is no longer known. */
   | { readonly kind: "authors"; readonly call: CallId; readonly authors: readonly string[] }
-  /** Another member leads, as "moveLeader" has asked. */
+  /** The "moveLeader" transfer has completed. */
   | { readonly kind: "moved"; readonly call: CallId }
-  /** The members are as "changeMember" has asked. */
+  /** The "changeMember" change has taken effect. */
   | { readonly kind: "memberChanged"; readonly call: CallId }
-  /** The leases that fall due first stand first. */
+  /** Ordered by expiry, earliest first. */
   | ({ readonly kind: "leases"; readonly call: CallId } & LeaseIds)
   | {
       readonly kind: "lease";
       readonly call: CallId;
-      /**
-       * The keys are packed as reads/lease-reads.ts says. There are none unless they were asked
-       * for.
-       */
+      /** Keys are included only on request, packed as described in reads/lease-reads.ts. */
       readonly found:
         | { readonly ttlMs: number; readonly remainingMs: number; readonly keys: Uint8Array; readonly count: number }
         | undefined;
@@ -474,10 +441,10 @@ export type FromNode =
       readonly call: CallId;
       readonly hash: number;
       readonly revision: number;
-      /** The first revision that can be read. */
+      /** The oldest readable revision. */
       readonly compactRevision: number;
     }
-  /** `description` comes with the first piece, which has no bytes. `last` marks the end. */
+  /** The first chunk carries `description` and no bytes. `last` marks the end. */
   | {
       readonly kind: "backup";
       readonly call: CallId;
@@ -485,7 +452,7 @@ export type FromNode =
       readonly bytes: Uint8Array;
       readonly last: boolean;
     }
-  /** The lease that this call keeps is gone, or can no longer be relied on. */
+  /** The lease that this call keeps alive is gone or can no longer be relied on. */
   | { readonly kind: "lost"; readonly call: CallId }
   | { readonly kind: "failed"; readonly call: CallId; readonly error: WireError }
   | { readonly kind: "watching"; readonly call: CallId; readonly revision: number }
@@ -497,50 +464,47 @@ export type FromNode =
       readonly bytes: Uint8Array;
       readonly count: number;
       readonly reason: "initial" | "compacted" | "restored" | undefined;
-      /** Only with "ended": the first revision that can still be watched. */
+      /** Only with "ended": the oldest revision that can still be watched. */
       readonly compactRevision: number;
       /**
-       * The next message of this watch continues this one (WatchOutput): a reset, or a revision,
-       * comes in parts.
+       * The watch's next message continues this one (WatchOutput), because a reset or revision is
+       * fragmented.
        */
       readonly more: boolean;
     }
   | { readonly kind: "closed" };
 
-/**
- * Slots of shared memory. The node writes them, and callers' threads read them
- * (SharedTableReader.shared).
- */
+/** Shared-memory slots, written by the node and read by callers' threads (SharedTableReader.shared). */
 export const SHARED_LEASE_UNTIL = 0;
 export const SHARED_COMMIT_INDEX = 1;
 export const SHARED_APPLIED_INDEX = 2;
 /**
- * The wall clock minus the monotonic clock at the last turn. If the difference has changed, the
- * machine was suspended.
+ * Wall clock minus monotonic clock as of the last iteration. A change indicates that the machine
+ * was suspended.
  */
 export const SHARED_WALL_OFFSET = 3;
 /** 1 while eventual reads may be served from shared memory. */
 export const SHARED_OPEN = 4;
-/** The version of the node's accounts. It rises before any later revision can be read. */
+/** Version of the node's auth store. Incremented before any later revision becomes readable. */
 export const SHARED_ACCOUNTS_VERSION = 5;
-/** 1 while the node leads a cluster that has no other member. It becomes 0 before another one hears anything. */
+/** 1 while the node leads a single-member cluster. Cleared before anything is sent to another member. */
 export const SHARED_ALONE = 6;
 
-/** The caller's end of a boundary. Messages arrive in order, several at a time. */
+/** The caller's end of the thread boundary. Messages arrive in order, in batches. */
 export interface NodePort {
   post(messages: readonly ToNode[]): void;
   onMessages(receive: (messages: readonly FromNode[]) => void): void;
-  /** Calls back once when the node's thread is gone, also after an orderly close. */
+  /** Calls back once when the node's thread exits, including after a clean close. */
   onGone(gone: (reason: string | undefined) => void): void;
   ref(): void;
   unref(): void;
-  /** Ends the thread, whatever it is doing. */
+  /** Terminates the thread unconditionally. */
   terminate(): Promise<void>;
   /**
-   * Returns a port for one more thread of this process (attached-port.ts). It is absent where the
-   * node has no thread of its own.
+   * Returns a port for another thread of this process (attached-port.ts). Absent if the node has no
+   * thread of its own.
    */
   attach?(): MessagePort;
-  /** Returns the newest revision that was heard of. Only a port without shared memory has it. */
+  /** Returns the latest revision seen. Present only on ports without shared memory. */
   revision?(): number;
 }

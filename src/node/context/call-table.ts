@@ -1,28 +1,25 @@
 /**
- * One table of all calls, for everybody who passes them on between a caller and the node. A new
- * call is one line here and one handler. The handler stands in node.ts if the node serves the call,
- * and in data/kv-state.ts if the key-value data does.
+ * A single table of all call kinds, for every layer that relays calls between a caller and the
+ * node. A new call needs one line here and one handler: in node.ts if the node serves it, or in
+ * data/kv-state.ts if the key-value state does.
  */
 import type { CallId, FromNode, ToNode } from "./boundary.ts";
 
 export type CallKind = ToNode["kind"];
 export type Call<K extends CallKind> = Extract<ToNode, { readonly kind: K }>;
 
-/** The functions that serve calls, by their kind. `now` is the node's clock in this turn. */
+/** Call handlers by kind. `now` is the node's clock in this iteration. */
 export type CallHandlers<K extends CallKind> = { readonly [P in K]: (call: Call<P>, now: number) => void };
 
 interface CallRule<C> {
-  /** It is true if somebody waits for an answer. A node that ends must give one. */
+  /** Whether the caller expects a response, which even a stopping node must send. */
   readonly isAnswered: boolean;
   /**
-   * Tells whether the node holds something for the call after its answer, until the call is
-   * cancelled. A watch is an example. Default: no.
+   * Returns whether the node keeps state for the call after responding, until it is canceled, as
+   * for a watch. Default: false.
    */
   readonly isHeld?: (call: C) => boolean;
-  /**
-   * Returns the packed bytes of the call. They move to the node's thread with it, and are not
-   * copied.
-   */
+  /** Returns the call's packed bytes, which are transferred to the node's thread without copying. */
   readonly bytes?: (call: C) => Uint8Array;
 }
 
@@ -60,8 +57,8 @@ const CALLS: { readonly [K in CallKind]: CallRule<Call<K>> } = {
 };
 
 /**
- * The packed bytes of each kind of answer. They move to the caller's thread with it, and are not
- * copied.
+ * The packed bytes of each kind of response, which are transferred to the caller's thread without
+ * copying.
  */
 const ANSWER_BYTES: {
   readonly [K in FromNode["kind"]]?: (answer: Extract<FromNode, { readonly kind: K }>) => Uint8Array | undefined;
@@ -79,12 +76,12 @@ function ruleOf(call: ToNode): CallRule<ToNode> {
   return CALLS[call.kind] as CallRule<ToNode>;
 }
 
-/** Returns the id under which the call waits for an answer, or undefined if it waits for none. */
+/** Returns the ID under which the call expects a response, or undefined if it expects none. */
 export function answeredCall(call: ToNode): CallId | undefined {
   return ruleOf(call).isAnswered && "call" in call ? call.call : undefined;
 }
 
-/** Tells whether the node holds something for the call until it is cancelled. */
+/** Returns whether the node keeps state for the call until it is canceled. */
 export function isHeldCall(call: ToNode): boolean {
   return ruleOf(call).isHeld?.(call) === true;
 }
@@ -97,12 +94,12 @@ export function bytesOfAnswer(answer: FromNode): Uint8Array | undefined {
   return (ANSWER_BYTES[answer.kind] as ((answer: FromNode) => Uint8Array | undefined) | undefined)?.(answer);
 }
 
-/** Returns the bytes with which an answer counts until its thread has looked at it (data/unread-answers.ts). */
+/** Returns the bytes charged for a response until its thread consumes it (data/unread-answers.ts). */
 export function unreadBytesOf(answer: FromNode): number {
   if (answer.kind === "written") return answer.results.length;
   if (answer.kind === "read") return answer.answers.length;
   if (answer.kind === "range") return answer.kvs.length;
   if (answer.kind === "lease") return answer.found?.keys.length ?? 0;
-  // The id of a lease has eight bytes.
+  // A lease ID is eight bytes.
   return answer.kind === "leases" ? 8 * answer.count : 0;
 }

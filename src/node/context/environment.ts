@@ -1,6 +1,6 @@
 /**
- * Everything that a node takes from the world stands in this interface. In production it is the
- * real world, in tests a simulated one. No code above it knows which.
+ * Everything that a node needs from the outside world: real in production, simulated in tests. The
+ * code above this interface cannot tell which.
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { StateMachine } from "./state-machine.ts";
@@ -14,8 +14,8 @@ import type { Hello, Transport, TransportEvents } from "../../transport/transpor
 export interface Environment {
   readonly clock: Clock;
   /**
-   * Names the moment from which the monotonic clock counts (core/raft/lease-clock.ts). It is absent
-   * where a process cannot compare its clock with that of an earlier one.
+   * Identifies the monotonic clock's origin (core/raft/lease-clock.ts). Absent if a process cannot
+   * compare its clock with that of an earlier process.
    */
   readonly clockOrigin?: string;
   readonly random: Random;
@@ -28,28 +28,25 @@ export interface Environment {
     readonly isCorrupt: boolean;
     onProgress(progress: DiskProgress): void;
   }): Promise<Storage>;
-  /** Returns the IP addresses of this machine. It is absent where no machine has any. */
+  /** Returns this machine's IP addresses. Absent in environments that have none. */
   readonly machineAddresses?: () => readonly string[];
-  /** Listens where the node's options say. Rejects with IN_USE if the port is taken. */
+  /** Listens as configured in the node's options. Rejects with IN_USE if the port is taken. */
   createTransport(hello: () => Hello, events: TransportEvents): Promise<Transport>;
-  /** Is called at the end of each turn. */
+  /** Called at the end of each iteration. */
   readonly onTurn?: (() => void) | undefined;
-  /**
-   * Opens a user's own state machine, if the node's options name one. Rejects with
-   * INVALID_ARGUMENT.
-   */
+  /** Opens the custom state machine named in the node's options, if any. Rejects with INVALID_ARGUMENT. */
   openStateMachine?(): Promise<StateMachine>;
   /**
-   * Shows the inside of a node to whoever built the environment, for checks between its turns.
-   * Nothing in it may be changed.
+   * Gives the environment's owner read-only access to the node's internals, for checks between
+   * iterations.
    */
   observe?(look: () => NodeInside): void;
 }
 
 export interface NodeInside {
-  /** It is undefined before the founding, and after the node has stopped. */
+  /** Undefined before bootstrap and after the node has stopped. */
   readonly raft: Raft | undefined;
-  /** It is undefined if the node has a user's own state machine. */
+  /** Undefined if the node has a custom state machine. */
   readonly machine: KvMachine | undefined;
   readonly appliedIndex: number;
 }

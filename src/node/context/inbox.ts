@@ -1,12 +1,12 @@
 /**
- * The inbox holds what has arrived at a node since its last turn. A turn takes a bounded share.
- * The rest waits for the next turn.
+ * Input that has reached the node since its last iteration. Each iteration takes a bounded share
+ * and leaves the rest for the next.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Lane } from "../../transport/transport.ts";
 import type { ToNode } from "./boundary.ts";
 
-/** The most frames, and the most calls, that one turn takes. */
+/** Maximum number of frames, and of calls, per iteration. */
 const TURN_INPUTS_MAX = 10_000;
 
 export interface PeerFrame {
@@ -19,8 +19,8 @@ export class Inbox {
   #frames: PeerFrame[] = [];
   #calls: ToNode[] = [];
   /**
-   * The calls of this turn, and how many of them were served. If a turn breaks off, the rest can
-   * still be answered.
+   * This iteration's calls and how many have been served, so that the rest can still get a response
+   * if it aborts.
    */
   #turnCalls: readonly ToNode[] = [];
   #turnCallsTaken = 0;
@@ -33,15 +33,12 @@ export class Inbox {
     for (const call of calls) this.#calls.push(call);
   }
 
-  /** Tells whether something waits for the next turn. */
+  /** Whether input is waiting for the next iteration. */
   get hasMore(): boolean {
     return this.#frames.length > 0 || this.#calls.length > 0;
   }
 
-  /**
-   * Takes the share of this turn. Returns the frames. The calls are taken one by one with
-   * nextCall().
-   */
+  /** Takes this iteration's share and returns its frames. Calls are consumed individually with nextCall(). */
   gather(): readonly PeerFrame[] {
     const calls = this.#calls.length > TURN_INPUTS_MAX ? this.#calls.splice(0, TURN_INPUTS_MAX) : this.#calls;
     if (calls === this.#calls) this.#calls = [];
@@ -52,7 +49,7 @@ export class Inbox {
     return frames;
   }
 
-  /** Returns the next call of this turn, or undefined after the last one. */
+  /** Returns this iteration's next call, or undefined after the last. */
   nextCall(): ToNode | undefined {
     return this.#turnCalls[this.#turnCallsTaken++];
   }

@@ -1,6 +1,6 @@
 /**
- * The context is what the parts of a node see of the whole. Its values change from turn to turn,
- * so parts read them when they need them and keep no copies.
+ * The view that a node's components have of the node. Its values change between iterations, so
+ * components read them on demand and never cache them.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -24,94 +24,87 @@ export interface NodeContext {
   readonly bootId: number;
   readonly identity: Identity;
   readonly phase: LifePhase;
-  /** Why the phase is "failed". */
+  /** The cause of the "failed" phase. */
   readonly failure: EngineError | undefined;
-  /** It is undefined before the founding, and after the node has stopped. */
+  /** Undefined before bootstrap and after the node has stopped. */
   readonly raft: Raft | undefined;
-  /** It is undefined if this node has no links to others, and after it has stopped. */
+  /** Undefined if the node has no peer connections, and after it has stopped. */
   readonly transport: Transport | undefined;
-  /** Sends a message to the caller, with the rest of this turn. */
+  /** Sends a message to the caller, batched with the rest of this iteration's output. */
   readonly post: (message: FromNode) => void;
-  /**
-   * Sends a frame to a member. Returns false if it was not taken, because there is no link or the
-   * link is full.
-   */
+  /** Sends a frame to a member. Returns false if the connection is down or its send buffer is full. */
   readonly send: (to: MemberId, lane: Lane, frame: readonly Uint8Array[]) => boolean;
-  /** Asks for a turn. */
+  /** Schedules an iteration. */
   readonly wake: () => void;
-  /** Runs a function as part of the next turn. It is for events from outside of a turn. */
+  /** Runs a function in the next iteration. For events that occur between iterations. */
   readonly later: (run: () => void) => void;
-  /** Stops the node and reports the error. The process goes on. */
+  /** Stops the node, but not the process, and reports the error. */
   readonly fail: (error: EngineError) => void;
 }
 
 export interface Identity {
-  /** A random id. A member that has lost its disk gets another one. */
+  /** A random ID. A member that loses its disk gets a new one. */
   readonly memberId: string;
   readonly name: string;
   /**
-   * A random id, drawn when the cluster is founded. It is empty until this member knows it. While
-   * the member is "pending", another founding may still replace it.
+   * A random ID chosen at bootstrap, or empty until this member learns it. While the member is
+   * "pending", another bootstrap may still replace it.
    */
   readonly clusterId: string;
-  /** A random id, made together with the data directory. */
+  /** A random ID generated with the data directory. */
   readonly incarnation: string;
-  /** The founding list. Undefined for a cluster that began with this node alone. */
+  /** The bootstrap list. Undefined if the cluster started with this node alone. */
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
   /**
-   * A member that is "founding" knows no configuration yet. One that is "pending" has the founding
-   * configuration on its disk, but does not know whether all others have it. A node that is
-   * "joining" is no member yet, and does not know its cluster. An "active" member takes part.
+   * A "founding" member has no configuration yet. A "pending" member has persisted the initial
+   * configuration but does not know whether all others have. A "joining" node is not yet a member
+   * and does not know its cluster. An "active" member participates normally.
    */
   readonly phase: "founding" | "pending" | "joining" | "active";
-  /** The founding configuration, as soon as it is known. */
+  /** The initial configuration, once known. */
   readonly founding: SnapshotMeta | undefined;
-  /**
-   * Says what the log replicates: a user's own state machine, or the key-value data if this is
-   * undefined.
-   */
+  /** What the log replicates: a custom state machine, or the key-value store if undefined. */
   readonly state?: "user" | undefined;
   /**
-   * For a member that has joined: the place of a configuration that names it. Earlier ones do not,
-   * and that does not mean that it was removed.
+   * For a member that joined, the index of a configuration that includes it. Its absence from
+   * earlier configurations does not mean that it was removed.
    */
   readonly joinedIndex?: number | undefined;
   /**
-   * The peer address that this member has told the others last. `isGiven` says whether its options
-   * had named it, and `isOwn` whether its machine had that IP address.
-   * The configuration may have another one for it, such as a name from the founding list, or what an
-   * operator has set.
+   * The peer address that this member last advertised. `isGiven` is whether it came from the
+   * options, and `isOwn` whether it was a local IP address. The configuration may list a different
+   * one, such as a name from the bootstrap list or an address set by an operator.
    */
   readonly advertised?: { readonly address: string; readonly isGiven: boolean; readonly isOwn: boolean } | undefined;
   /**
-   * The addresses of the other members of the cluster that has removed this one. A node that joins
-   * again asks them. Undefined for all others.
+   * If this member was removed, the addresses of the remaining members, which it contacts to
+   * rejoin. Otherwise undefined.
    */
   readonly removedFrom?: readonly string[] | undefined;
-  /** A majority has other data than this member, which serves nothing until it is repaired. */
+  /** This member has diverged from the majority, and serves nothing until it is repaired. */
   readonly hasWrongData?: true | undefined;
-  /** Auth was on when this member last knew. After a restart it serves nobody until it has caught up. */
+  /**
+   * Auth was enabled when this member last knew, so after a restart it serves no clients until it
+   * has caught up.
+   */
   readonly hasAuth?: true | undefined;
-  /** The backup that the cluster begins with. Undefined for a cluster that begins empty. */
+  /** The backup that the cluster was restored from. Undefined if it started empty. */
   readonly restored?: RestoredBackup | undefined;
 }
 
-/** A backup, as all members know it that begin with it. */
+/** A backup, as known to all members restored from it. */
 export interface RestoredBackup {
-  /** A digest of the backup's bytes, and of the changes that were made to them. */
+  /** Digest of the backup's bytes and of the modifications made to them. */
   readonly digest: string;
   /**
-   * The log begins at the last entry that the backup holds. Leases and sessions are named by
-   * entries, so no name comes twice.
+   * The log starts at the backup's last entry. Lease and session IDs derive from entries, so this
+   * keeps them unique.
    */
   readonly index: number;
-  /** The reading at which the lease clock goes on. */
+  /** The reading from which the lease clock resumes. */
   readonly clockMs: number;
-  /** The feature level at which the backup was made. The cluster begins at it. */
+  /** The backup's feature level, at which the cluster starts. */
   readonly featureLevel: number;
-  /**
-   * The id of a cluster whose majority was lost, if this is no backup but the state of one of its
-   * members.
-   */
+  /** Set to the ID of a cluster that lost quorum, if this is one of its members' state and not a backup. */
   readonly lostCluster?: string | undefined;
 }

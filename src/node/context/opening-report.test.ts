@@ -4,7 +4,7 @@ import type { Clock } from "../../host/clock.ts";
 import type { FromNode } from "./boundary.ts";
 import { createOpeningReport } from "./opening-report.ts";
 
-test("a slow opening logs its progress once a second, and a fast one logs nothing", () => {
+test("a slow open logs its progress once a second, and a fast one logs nothing", () => {
   let now = 5;
   const clock: Clock = { now: () => now, wallNow: () => 0, setTimer: () => ({ cancel: () => {} }), defer: () => {} };
   const told: FromNode[] = [];

@@ -1,20 +1,13 @@
-/**
- * Writes to the log how far an opening has come, if it takes long. A quick opening writes nothing.
- */
+/** Logs progress while a node is slow to open. A fast open logs nothing. */
 import type { Clock } from "../../host/clock.ts";
 import type { FromNode } from "./boundary.ts";
 
-/**
- * While "replaying", files are read and verified. While "loading", the data are built from them.
- */
+/** "replaying" reads and verifies the files, and "loading" builds the data from them. */
 export type OpeningPhase = "replaying" | "loading";
 
 const REPORT_EVERY_MS = 1_000;
 
-/**
- * Returns a function that is to be called with the phase and the part of it that is done, from 0 to
- * 1.
- */
+/** Returns a callback that takes the phase and its progress, from 0 to 1. */
 export function createOpeningReport(
   clock: Clock,
   deliver: (messages: readonly FromNode[]) => void,

@@ -1,8 +1,7 @@
 /**
- * Defines what a node needs of the state that it replicates. The node, its applier and its
- * snapshots know no more of a state machine than this interface. There is one object for as long
- * as the node is open. When a snapshot is installed, its data take the place of the old ones
- * within that object.
+ * The interface between a node and the state that it replicates. The node, applier and snapshot
+ * code know nothing else about a state machine. One object lives for as long as the node is open,
+ * and installing a snapshot replaces the data within it.
  */
 import type { BatchSession } from "../../core/batch.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
@@ -16,8 +15,8 @@ import type { CallHandlers, CallKind } from "./call-table.ts";
 import type { PendingCalls } from "./node-part.ts";
 
 /**
- * A committed entry. Without `commands` only its clock counts. Nobody may write to its bytes until
- * it is applied.
+ * A committed entry. Without `commands`, only its clock matters. Its bytes must not be modified
+ * until it is applied.
  */
 export interface StateEntry {
   readonly index: number;
@@ -25,23 +24,23 @@ export interface StateEntry {
   readonly clockMs: number;
   readonly commands: Uint8Array | undefined;
   readonly count: number;
-  /** The entry is applied by the rules of this level (core/levels.ts). */
+  /** The feature level whose rules govern how the entry is applied (core/levels.ts). */
   readonly featureLevel: number;
-  /** The numbers that the commands have in a client's session, if the state knows sessions. */
+  /** The commands' sequence numbers in a client session, if the state supports sessions. */
   readonly session: BatchSession | undefined;
-  /** Names the callers of the commands (core/kv/accounts/caller.ts). */
+  /** Identifies the commands' callers (core/kv/accounts/caller.ts). */
   readonly callers?: Uint8Array | undefined;
 }
 
-/** A batch that the state itself wants proposed. Its header is not written yet. */
+/** A batch that the state itself wants proposed. Its header is not yet written. */
 export interface StateBatch {
   readonly record: Uint8Array;
   readonly commands: number;
-  /** The bytes that applying it frees at least. */
+  /** Minimum number of bytes that applying it frees. */
   readonly bytes: number;
 }
 
-/** The calls that the node serves itself, whatever it replicates. */
+/** The calls that the node serves itself, regardless of what it replicates. */
 export type NodeCall =
   | "write"
   | "members"
@@ -55,34 +54,34 @@ export type NodeCall =
   | "cancel"
   | "close";
 
-/** The handlers of the calls that a state serves. A call without a handler is refused. */
+/** Handlers for the calls that a state serves. Calls without a handler are rejected. */
 export type StateHandlers = Partial<CallHandlers<Exclude<CallKind, NodeCall>>>;
 
-/** A state calls its node through this interface. */
+/** The interface through which a state calls its node. */
 export interface StateHost {
   post(message: FromNode): void;
   log(level: "info" | "warn" | "error", message: string, fields: Readonly<Record<string, string | number | boolean>>): void;
-  /** Asks for a turn. */
+  /** Schedules an iteration. */
   wake(): void;
   /** Stops the node and reports the error. */
   fail(error: EngineError): void;
   /**
-   * Calls `serve` when this node has applied everything that the call's consistency demands.
-   * Otherwise it fails the call.
+   * Calls `serve` once this node has applied everything that the call's consistency requires, or
+   * else fails the call.
    */
   read(call: ReadCall, now: number, serve: () => void): void;
-  /** Proposes a write of the state itself, now or as soon as there is a leader. */
+  /** Proposes an internal write, now or as soon as there is a leader. */
   write(write: OwnWrite): void;
   /**
-   * Returns the lease clock as this member knows it. A leader writes this reading into the entries
-   * that it proposes.
+   * Returns this member's reading of the lease clock, which a leader stamps on the entries that it
+   * proposes.
    */
   leaseClock(): number;
-  /** Returns the feature level of the cluster, as the log of this member has it. */
+  /** Returns the cluster's feature level according to this member's log. */
   featureLevel(): number;
-  /** Returns what this member could not know of the accounts when it was opened. */
+  /** Returns what this member could not know about the auth store when it was opened. */
   accountsDoubt(): AccountsDoubt;
-  /** Remembers on disk whether auth is on. */
+  /** Persists whether auth is enabled. */
   noteAuth(isEnabled: boolean): void;
 }
 
@@ -92,147 +91,129 @@ export type ReadCall = Pick<
 >;
 
 export interface ReplicatedState extends PendingCalls {
-  /** It is false while the state is being restored. Then nothing is applied. */
+  /** False while the state is being restored, during which nothing is applied. */
   readonly isReady: boolean;
   readonly appliedIndex: number;
-  /** The revision that is compared with a read's minRevision. */
+  /** The revision that a read's minRevision is compared with. */
   readonly revision: number;
   readonly clockMs: number;
-  /** Begins to apply an entry. `call` waits for its results. Without a call, none are made. */
+  /** Starts applying an entry. Results are produced only if a `call` is waiting for them. */
   begin(entry: StateEntry, call: CallId | undefined, delivery?: ResultDelivery): void;
-  /**
-   * Works on the entry, on up to this many records or commands. Returns true when the entry is
-   * finished.
-   */
+  /** Applies up to this many records or commands of the entry. Returns true when the entry is finished. */
   step(recordsMax: number): boolean;
-  /**
-   * Returns the results of the entry that was just finished, if they were wanted. It can be called
-   * once.
-   */
+  /** Returns the results of the entry just finished, if they were requested. May be called only once. */
   results(): Uint8Array<ArrayBuffer>;
-  /** Results of this size are on their way to the thread of a call. */
+  /** Reports that results of this size are being sent to a call's thread. */
   onAnswered?(call: CallId, bytes: number): void;
   /** Returns whether the thread of a call has too many unread results to be sent a long one. */
   isBehind?(call: CallId): boolean;
-  /**
-   * Returns the reading of the lease clock at which something falls due next. An entry must then
-   * carry that reading.
-   */
+  /** Returns the lease clock reading of the next expiry, which takes an entry carrying that reading. */
   nextDue(): number | undefined;
   /**
-   * Tidies a part of the memory. It is called between two entries, and returns true when there is
-   * nothing left to tidy now.
+   * Does a slice of memory maintenance between entries. Returns true when there is nothing left to
+   * do for now.
    */
   maintain(): boolean;
-  /**
-   * The quotas bound these numbers: all logical bytes, the part of them that is history, and the
-   * keys.
-   */
+  /** The quantities that quotas limit: total logical bytes, the history among them, and the key count. */
   readonly usedBytes: number;
   readonly historyBytes: number;
   readonly keys: number;
-  /** How many watches the state serves. */
+  /** Number of active watches. */
   readonly watches?: number;
-  /**
-   * Tells how many commands of a batch can make the state larger. The batch may consist of any
-   * bytes.
-   */
+  /** Returns how many of a batch's commands can grow the state. Safe on arbitrary bytes. */
   growth(record: Uint8Array, commands: number): "none" | "some" | "all";
-  /** Returns what a batch adds to the state at most. The batch may consist of any bytes. */
+  /** Returns an upper bound on what a batch adds to the state. Safe on arbitrary bytes. */
   growthCost(record: Uint8Array, commands: number): GrowthCost;
   /**
-   * Returns a copy of the batch in which all growing commands are replaced by refusals that every
-   * member understands. Undefined if the state knows no such refusals.
+   * Returns a copy of the batch with every growing command replaced by a rejection that all members
+   * understand, or undefined if the state has no such rejections.
    */
   withoutGrowth(record: Uint8Array, commands: number, refusal: SpaceRefusal): Uint8Array | undefined;
   /**
-   * Makes a batch that frees `bytes` of history, or as much as is allowed. Undefined if there is
+   * Builds a batch that frees `bytes` of history, or as much as is allowed. Undefined if there is
    * nothing to free.
    */
   compaction(bytes: number): StateBatch | undefined;
   /**
-   * Makes the batch with which a leader keeps history within its limits, by age or number.
-   * Undefined if nothing is due at this reading of the lease clock.
+   * Builds the batch with which a leader enforces history retention by age or count. Undefined if
+   * nothing is due at this lease clock reading.
    */
   upkeep(clockMs: number): StateBatch | undefined;
-  /**
-   * The reading of the lease clock at which upkeep() will have something to propose if nothing else
-   * happens.
-   */
+  /** The lease clock reading at which upkeep() will next have something to propose, absent other changes. */
   readonly upkeepAt: number;
-  /** The key-value data, if this state holds them. Only they can be kept in a record store. */
+  /** The key-value data, if this state has any. Only key-value data can be kept in a record store. */
   readonly kv?: KvMachine;
   /**
-   * Returns the present state as a stream, or undefined if that is not possible now. It is called
-   * between two entries.
+   * Returns the current state as a stream, or undefined if that is not possible now. Called between
+   * entries.
    */
   snapshot(): SnapshotSource | undefined;
-  /** Begins a new state that is built from a stream beside the present one. */
+  /** Starts building a new state from a stream, alongside the current one. */
   beginRestoring(meta: SnapshotMeta): StateRestoring;
-  /** Replaces the present state by the one that was built. The log already names its snapshot. */
+  /** Replaces the current state with the restored one. The log already references its snapshot. */
   replace(restored: StateRestoring, meta: SnapshotMeta): void;
   /**
-   * Returns what a caller's thread needs to read without asking the node. What is added to it later
-   * comes as messages of its own.
+   * Returns what a caller's thread needs to read without going through the node. Later additions
+   * arrive as separate messages.
    */
   shared(): (FromNode & { readonly kind: "opened" })["shared"];
   /**
-   * Raft's commit index or leader lease has changed. This is called before any message leaves that
-   * depends on the change.
+   * Called when Raft's commit index or leader lease changes, before any message that depends on the
+   * change is sent.
    */
   onRaftMoved(raft: Raft): void;
   onApplied(): void;
   /**
-   * Publishes what callers' threads read without asking the node. With `raft` undefined the node
-   * serves nothing.
+   * Publishes what callers' threads read without going through the node. If `raft` is undefined,
+   * the node serves nothing.
    */
   publish(raft: Raft | undefined): void;
   /**
-   * This node has applied everything that was committed when it first heard of a leader in this
-   * opening. Returns true if something has waited for that.
+   * Called once this node has applied everything that was committed when it first heard from a
+   * leader since opening. Returns whether anything was waiting for that.
    */
   onCaughtUp(now: number): boolean;
   /**
-   * It is true while something waits for onCaughtUp(). Later writes and reads of this node's
-   * callers wait behind it.
+   * True while something is waiting for onCaughtUp(). Later writes and reads from local callers
+   * queue behind it.
    */
   readonly holdsCalls: boolean;
   readonly handlers: StateHandlers;
-  /** Continues work that takes several turns. Returns true if there is more to do at once. */
+  /** Continues work that spans several iterations. Returns whether more can be done immediately. */
   pump(now: number): boolean;
-  /** When pump() must be called next, at the latest. */
+  /** Returns the latest time for the next pump(). */
   deadline(): number;
-  /** When expire() must be called next, at the latest. Infinity if no call of its own is needed. */
+  /** The latest time for the next expire(), or Infinity if no dedicated call is needed. */
   readonly expireAt: number;
   /**
-   * The data are wrong, or are right again. Wrong data are served to nobody. Calls that wait for them
-   * fail with what `make` returns. replace() makes the data right again.
+   * Marks the data as diverged or as trustworthy again. Diverged data is never served, and calls
+   * waiting for it fail with the error from `make`. replace() also restores trust.
    */
   trust?(isRight: boolean, make: (mayHaveApplied: boolean) => EngineError): void;
-  /** The node has ended. */
+  /** Called when the node has stopped. */
   close(): Promise<void>;
 }
 
 export interface SnapshotSource {
   /**
-   * Returns up to `bytesMax` bytes, or none for now, or undefined at the end. One call must have
-   * settled before the next one.
+   * Returns up to `bytesMax` bytes, possibly none for now, or undefined at the end. Calls must not
+   * overlap.
    */
   read(bytesMax: number): Uint8Array | undefined | Promise<Uint8Array | undefined>;
-  /** Ends the reading, so that its revision can be freed. */
+  /** Stops reading, so that the pinned revision can be freed. */
   cancel(): void;
 }
 
-/** A new state that is being built from a stream. */
+/** A new state being built from a stream. */
 export interface StateRestoring {
-  /** Takes the next bytes. Returns what is wrong with them, or undefined. */
+  /** Consumes the next bytes. Returns a description of the problem if they are invalid. */
   write(bytes: Uint8Array): string | undefined;
-  /** The stream has ended. Returns what is wrong with it, or undefined. */
+  /** Ends the stream. Returns a description of the problem if it is invalid. */
   finish(meta: SnapshotMeta): string | undefined;
 }
 
 export interface OwnWrite {
-  /** A command batch with free space for its headers. */
+  /** A command batch with space reserved for its headers. */
   readonly record: Uint8Array;
   readonly commands: number;
   readonly timeoutMs: number;

@@ -5,7 +5,7 @@ import { TurnTimer } from "./turn-timer.ts";
 
 const clock = createNodeClock();
 
-/** Sets one timer to each of these delays in turn. Returns after how long it woke the node. */
+/** Sets one timer to each delay in turn. Returns how long it took to wake the node. */
 function wakesAfter(...delaysMs: readonly number[]): Promise<number> {
   const now = clock.now();
   return new Promise((resolve) => {
@@ -14,12 +14,12 @@ function wakesAfter(...delaysMs: readonly number[]): Promise<number> {
   });
 }
 
-test("a timer that was set to a later time does not wake the node before that", async () => {
+test("a postponed timer does not wake the node early", async () => {
   for (const afterMs of await Promise.all([wakesAfter(30, 60, 120), wakesAfter(1, 120)]))
     assert.ok(afterMs >= 120, `${afterMs} ms`);
 });
 
-test("a timer that was postponed can be set to an earlier time again", { timeout: 20_000 }, async () => {
+test("a postponed timer can be moved earlier again", { timeout: 20_000 }, async () => {
   const afterMs = await wakesAfter(30, 60_000, 50);
   assert.ok(afterMs >= 50 && afterMs < 20_000, `${afterMs} ms`);
 });

@@ -1,9 +1,9 @@
-/** A node has this one timer. It starts the next turn if nothing else does so before. */
+/** The node's only timer, which starts the next iteration unless something else does first. */
 import type { Clock, Timer } from "../../host/clock.ts";
 
 /**
- * A postponed timer still wakes the thread at its first time. So a timer that is nearer than this
- * is replaced instead.
+ * A postponed timer still wakes the thread at its original time, so a timer due sooner than this is
+ * replaced instead.
  */
 const POSTPONED_MS_MIN = 20;
 
@@ -12,7 +12,7 @@ export class TurnTimer {
   readonly #wake: () => void;
   #timer: Timer | undefined;
   #at = Number.POSITIVE_INFINITY;
-  /** The time of the timer before it was postponed. */
+  /** The timer's original time, before any postponement. */
   #setFor = 0;
 
   constructor(clock: Clock, wake: () => void) {
@@ -20,13 +20,10 @@ export class TurnTimer {
     this.#wake = wake;
   }
 
-  /**
-   * Sets the time of the next turn, in the clock's time, in place of the one that was set before.
-   * Infinity means none.
-   */
+  /** Reschedules the next iteration for the given clock time, or for never if Infinity. */
   set(at: number, now: number): void {
     if (at === this.#at) return;
-    // Each message of the leader moves a follower's deadline, mostly to a later time.
+    // Every message from the leader moves a follower's deadline, usually later.
     const isLater = at > this.#at && at < Number.POSITIVE_INFINITY;
     if (isLater && this.#setFor > now + POSTPONED_MS_MIN && this.#timer?.postpone !== undefined) {
       this.#timer.postpone(at - now);

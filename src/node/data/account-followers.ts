@@ -1,7 +1,7 @@
 /**
- * Tells the callers' threads of the users and roles. A thread that judges calls gets a copy, and then
- * each change, in order with all other messages. So when it gets an answer or an event, it has all
- * changes of rights that came before.
+ * Streams users and roles to callers' threads. A thread that authorizes calls receives a copy and
+ * then every change, in order with all other messages, so by the time it sees a response or event
+ * it has all earlier permission changes.
  */
 import type { AccountChange } from "../../core/kv/accounts/account-change.ts";
 import { asciiJson } from "../../core/kv/accounts/ascii-json.ts";
@@ -11,10 +11,10 @@ import type { Call } from "../context/call-table.ts";
 import type { StateHost } from "../context/replicated-state.ts";
 import type { NodeMachine } from "../stored/node-machine.ts";
 
-/** Each node with key-value data has one. */
+/** One per key-value node. */
 export class AccountFollowers {
   readonly #host: StateHost;
-  /** Each thread has one call at most. */
+  /** At most one call per thread. */
   readonly #followers = new Set<CallId>();
   #machine: NodeMachine;
   #doubt: AccountsDoubt;
@@ -43,7 +43,7 @@ export class AccountFollowers {
     this.#host.post({ kind: "accounts", call, isEnabled: accounts.isEnabled, revision: accounts.revision, texts });
   }
 
-  /** A snapshot has replaced the state. */
+  /** Called when a snapshot has replaced the state. */
   replace(machine: NodeMachine): void {
     this.#machine = machine;
     machine.kv.onAccountsChanged = (change, caller) => this.#onChange(change, caller);

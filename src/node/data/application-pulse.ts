@@ -1,7 +1,6 @@
 /**
- * Tells when the application's thread last ran, in memory that it shares with the node's thread. An
- * application that hangs must not keep its leases for ever. So the node looks here before it renews
- * them.
+ * The time at which the application's thread last ran, in memory shared with the node's thread. The
+ * node checks it before renewing leases, so that a hung application does not keep them forever.
  */
 
 export class AppPulse {
@@ -13,10 +12,7 @@ export class AppPulse {
     this.#stamp = new BigInt64Array(buffer);
   }
 
-  /**
-   * The application's thread is running. `now` is on the monotonic clock, which all threads of the
-   * process share.
-   */
+  /** Records that the application's thread is running. `now` is on the process-wide monotonic clock. */
   stamp(now: number): void {
     Atomics.store(this.#stamp, 0, BigInt(Math.floor(now * 1_000)));
   }

@@ -50,7 +50,7 @@ function run(calls: MaintenanceCalls, now = 0): void {
   while (calls.step(now));
 }
 
-test("a piece of a backup is read when its reader asks for it, and the backup's revision stays readable until then", () => {
+test("a backup chunk is read on demand, and the backup's revision stays readable until then", () => {
   const { calls, machine, posted } = create();
   calls.onBackup({ kind: "backup", call: 1, backup: 0, timeoutMs: 10 }, 0);
   run(calls);
@@ -77,7 +77,7 @@ test("a piece of a backup is read when its reader asks for it, and the backup's 
   assert.equal(calls.expireAt, Number.POSITIVE_INFINITY);
 });
 
-test("a backup begins only between two entries, but goes on while an entry is applied", () => {
+test("a backup starts only between entries, but continues while an entry is being applied", () => {
   const { calls, machine, posted } = create();
   calls.onBackup({ kind: "backup", call: 1, backup: 0, timeoutMs: 10 }, 0);
   run(calls);
@@ -97,7 +97,7 @@ test("a backup begins only between two entries, but goes on while an entry is ap
   assert.deepEqual(codes(posted), [[2, "backup"]]);
 });
 
-test("the number of backups at a time is limited, and a backup that nobody reads is given up", () => {
+test("concurrent backups are limited, and an unread backup is abandoned", () => {
   const { calls, machine, posted } = create();
   for (let call = 1; call <= BACKUPS_MAX + 1; call++) calls.onBackup({ kind: "backup", call, backup: 0, timeoutMs: 10 }, 0);
   run(calls);
@@ -114,7 +114,7 @@ test("the number of backups at a time is limited, and a backup that nobody reads
     [20, "backup"],
     [21, "TIMEOUT"],
   ]);
-  // History before the present revision is not held any more.
+  // History before the current revision is no longer pinned.
   const batch = new CommandBatch();
   batch.compact(machine.revision);
   machine.begin(
@@ -133,7 +133,7 @@ test("the number of backups at a time is limited, and a backup that nobody reads
   assert.equal(machine.freedRevision, machine.compactRevision);
 });
 
-test("a call that times out gets one error, as does a call whose node ends, and a cancelled call gets none", () => {
+test("a call gets one error if it times out or its node stops, and none if it is canceled", () => {
   const { calls, posted } = create();
   calls.onHash({ kind: "hash", call: 1, revision: 0, timeoutMs: 10 }, 0);
   calls.onHash({ kind: "hash", call: 2, revision: 0, timeoutMs: 20 }, 0);
@@ -153,7 +153,7 @@ test("a call that times out gets one error, as does a call whose node ends, and 
   ]);
 });
 
-test("when a snapshot replaces the state, a hash begins again, and a backup goes on with the old state", () => {
+test("when a snapshot replaces the state, a hash restarts and a backup continues with the old state", () => {
   const { calls, posted } = create();
   calls.onBackup({ kind: "backup", call: 1, backup: 0, timeoutMs: 10 }, 0);
   calls.onHash({ kind: "hash", call: 2, revision: 0, timeoutMs: 10 }, 0);

@@ -1,13 +1,13 @@
 /**
- * Reads the state for operators: hashes and backups. Both are read in slices, at one pinned
- * revision, while writes go on. They show what this node has applied. No other member is asked, so
- * a node that has lost its majority can still be backed up.
+ * Serves hashes and backups for operators. Both are read in slices at one pinned revision while
+ * writes continue. They reflect what this node has applied and involve no other member, so a node
+ * can still be backed up after quorum loss.
  *
- * The caller asks for a backup piece by piece. So no more of it is in memory than the caller has
- * asked for. Between two pieces the backup holds its revision, which costs memory. It is given up
- * if nobody asks for the next piece within BACKUP_IDLE_MS, or if it holds too much
- * (held-history.ts). While entries are applied, a backup uses a tenth of this thread's time, so
- * that writers hardly notice it.
+ * The caller pulls a backup chunk by chunk, so only the requested chunks are in memory. Between
+ * chunks the backup pins its revision, which costs memory, so it is aborted if no chunk is
+ * requested within BACKUP_IDLE_MS or if it retains too much history (held-history.ts). While
+ * entries are being applied, a backup is throttled to a tenth of this thread's time, so that
+ * writers barely notice it.
  */
 import { readSnapshot, type SnapshotReading } from "../../core/kv/snapshots/writing.ts";
 import type { HashReading } from "../../core/kv/reads/hash.ts";
@@ -18,25 +18,22 @@ import { VERSION } from "../../version.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
 import { readRefusal } from "./ranges.ts";
 
-/** One node makes this many backups at a time. One more is refused. */
+/** Maximum number of concurrent backups per node. Further ones are rejected. */
 export const BACKUPS_MAX = 4;
-/** A backup is given up if nobody asks for its next piece for this long. */
+/** A backup is aborted if its next chunk is not requested within this time. */
 export const BACKUP_IDLE_MS = 300_000;
-/** This many hashes can wait or be under way. One more is refused. */
+/** Maximum number of queued and running hashes. Further ones are rejected. */
 const HASHES_MAX = 64;
 /**
- * One piece is the share of one turn, some tenths of a millisecond. A piece crosses two threads,
- * which costs as much as some tens of kilobytes do.
+ * One chunk per iteration, a few tenths of a millisecond of work. Each chunk crosses two threads,
+ * at a fixed cost equivalent to a few tens of kilobytes.
  */
 const PIECE_BYTES = 128 << 10;
 const HASH_RECORDS = 1_000;
-/**
- * For each millisecond that a piece took, nothing is read for this many milliseconds while others
- * write.
- */
+/** Under write load, pause for this many milliseconds per millisecond spent on a chunk. */
 const PAUSE_FACTOR = 9;
 const PAUSE_MS_MAX = 5;
-/** An entry that was applied this recently means that others write. */
+/** The node counts as under write load if it applied an entry this recently. */
 const BUSY_MS = 100;
 
 type HashCall = ToNode & { readonly kind: "hash" };
@@ -68,7 +65,7 @@ export interface MaintenanceCallsOptions {
   readonly machine: KvMachine;
   now(): number;
   post(message: FromNode): void;
-  /** Returns the feature level of the cluster, as the log of this member has it. */
+  /** Returns the cluster's feature level according to this member's log. */
   featureLevel(): number;
 }
 
@@ -77,17 +74,17 @@ export class MaintenanceCalls {
   readonly #post: (message: FromNode) => void;
   readonly #now: () => number;
   #machine: KvMachine;
-  /** The first one is worked on. */
+  /** Only the first is in progress. */
   readonly #hashes: Hashing[] = [];
   readonly #backups = new Map<CallId, Backup>();
   /**
-   * Backups that were given up because they held too much, with the bound that they passed. Each
-   * stays until its caller cancels it.
+   * Backups aborted for retaining too much history, with the limit that they exceeded. Each remains
+   * until its caller cancels it.
    */
   readonly #givenUp = new Map<CallId, number>();
-  /** The number of calls that callers may have pending bounds this list. */
+  /** Bounded by the limit on callers' pending calls. */
   #pieces: Piece[] = [];
-  /** No piece is read before this time while others write. */
+  /** Under write load, no chunk is read before this time. */
   #pausedUntil = 0;
   #busyUntil = 0;
   #appliedIndex = 0;
@@ -108,12 +105,12 @@ export class MaintenanceCalls {
     this.#pieces.push({ call, deadline: now + call.timeoutMs });
   }
 
-  /** How many backups are under way. */
+  /** Number of backups in progress. */
   get backups(): number {
     return this.#backups.size;
   }
 
-  /** Gives up the backup that began first (held-history.ts). Returns false if there is none. */
+  /** Aborts the oldest backup (held-history.ts). Returns false if there is none. */
   giveUpOldest(max: number): boolean {
     for (const [id, { isOver }] of this.#backups) {
       if (isOver) continue;
@@ -126,10 +123,7 @@ export class MaintenanceCalls {
     return false;
   }
 
-  /**
-   * Ends a hash, the wait for a piece, or the backup that began with this call, with all its
-   * pieces.
-   */
+  /** Cancels a hash, a chunk request, or the backup that this call started along with all its chunks. */
   cancel(id: CallId): void {
     const hash = this.#hashes.findIndex(({ call }) => call.call === id);
     if (hash >= 0) this.#hashes.splice(hash, 1)[0]!.reading?.cancel();
@@ -142,8 +136,8 @@ export class MaintenanceCalls {
   }
 
   /**
-   * Does the share of one turn. Returns true if there is more to do at once. No backup begins while
-   * an entry is being applied, so turns must go on until then.
+   * Does one iteration's work. Returns whether more can be done immediately. A backup cannot start
+   * in the middle of an entry, so iterations must continue until the entry is applied.
    */
   step(now: number): boolean {
     const isHashing = this.#stepHash();
@@ -190,7 +184,7 @@ export class MaintenanceCalls {
     return now < this.#pausedUntil && now < this.#busyUntil;
   }
 
-  /** When step() must be called next, at the latest. */
+  /** The latest time for the next step(). */
   get deadline(): number {
     return this.#pieces.length > 0 ? this.#pausedUntil : Number.POSITIVE_INFINITY;
   }
@@ -219,7 +213,7 @@ export class MaintenanceCalls {
       return;
     }
     backup.usedAt = now;
-    // A slice can be empty if there was much to look at and nothing to take.
+    // A slice can be empty if it scanned many records and included none.
     const began = this.#now();
     const bytes = backup.isOver ? undefined : backup.reading.read(BACKUP_SLICE_BYTES_MAX, PIECE_BYTES);
     const ended = this.#now();
@@ -235,8 +229,8 @@ export class MaintenanceCalls {
   }
 
   /**
-   * A snapshot has replaced the state. Hashes begin anew. Backups go on with the old state, which
-   * they keep in memory.
+   * Called when a snapshot has replaced the state. Hashes restart, while backups continue on the
+   * old state and keep it in memory.
    */
   replace(machine: KvMachine): void {
     for (const hashing of this.#hashes) {
@@ -246,7 +240,7 @@ export class MaintenanceCalls {
     this.#machine = machine;
   }
 
-  /** When expire() must be called next, at the latest. */
+  /** The latest time for the next expire(). */
   get expireAt(): number {
     let at = Number.POSITIVE_INFINITY;
     for (const { deadline } of this.#hashes) at = Math.min(at, deadline);
@@ -255,10 +249,7 @@ export class MaintenanceCalls {
     return at;
   }
 
-  /**
-   * Fails the calls that have waited too long, and gives up backups that nobody reads. Returns when
-   * to look again.
-   */
+  /** Fails calls that have timed out and aborts idle backups. Returns the next deadline. */
   expire(now: number): number {
     if (now < this.expireAt) return this.expireAt;
     for (const { call, deadline } of [...this.#hashes, ...this.#pieces]) {

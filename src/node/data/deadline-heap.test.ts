@@ -3,7 +3,7 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { DeadlineHeap, type Timed } from "./deadline-heap.ts";
 
-test("the earliest deadline comes first, whatever was added and removed", () => {
+test("the earliest deadline comes first after any additions and removals", () => {
   const step = fc.record({ deadline: fc.nat(50), remove: fc.option(fc.nat(20), { nil: undefined }) });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 80 }), (steps) => {

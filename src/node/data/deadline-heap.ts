@@ -1,13 +1,10 @@
-/**
- * A binary heap of things with deadlines, the earliest first. Any of them can leave at any time.
- * The heap has no timer.
- */
+/** A binary min-heap ordered by deadline, with removal of arbitrary items. It has no timer of its own. */
 
-/** A thing with a deadline. The heap keeps its place in `heapAt`. */
+/** An item with a deadline. The heap stores its position in `heapAt`. */
 export interface Timed {
-  /** This must not change while the thing is in a heap. */
+  /** Must not change while the item is in a heap. */
   deadline: number;
-  /** -1 while it is in no heap. */
+  /** -1 while not in a heap. */
   heapAt: number;
 }
 
@@ -18,18 +15,18 @@ export class DeadlineHeap<T extends Timed> {
     return this.#heap.length;
   }
 
-  /** The thing with the earliest deadline. */
+  /** The item with the earliest deadline. */
   get first(): T | undefined {
     return this.#heap[0];
   }
 
-  /** Adds a thing that is in no heap. */
+  /** Adds an item, which must not be in any heap. */
   add(timed: T): void {
     this.#heap.push(timed);
     this.#up(timed, this.#heap.length - 1);
   }
 
-  /** Removes a thing. Does nothing if it is not in this heap. */
+  /** Removes an item if it is in this heap. */
   remove(timed: T): void {
     const at = timed.heapAt;
     if (at < 0 || this.#heap[at] !== timed) return;

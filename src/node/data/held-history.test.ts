@@ -1,6 +1,6 @@
 /**
- * Backups and scans may hold only a limited amount of compacted history. If they hold more, a
- * backup or a scan is given up, and its reader gets an error.
+ * Tests the limit on compacted history that backups and scans may pin. Beyond it, a backup or scan
+ * is aborted and its reader gets an error.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -33,14 +33,14 @@ function apply(machine: KvMachine, fill: (batch: CommandBatch) => void, count: n
   while (!machine.step(100));
 }
 
-/** Overwrites one key. Then it compacts all versions but the last. */
+/** Overwrites one key, then compacts all but its last version. */
 function overwrite(machine: KvMachine, times: number): void {
   for (let i = 0; i < times; i++) apply(machine, (batch) => batch.put(KEY, new Uint8Array(VALUE_BYTES)), 1);
   apply(machine, (batch) => batch.compact(machine.revision), 1);
   while (!machine.maintain(1_000));
 }
 
-test("a backup that holds too much history is given up, the history is freed, and the reader gets an error", () => {
+test("a backup that pins too much history is aborted with an error, and the history is freed", () => {
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const posted: FromNode[] = [];
   const calls = new MaintenanceCalls({ machine, now: () => 0, post: (message) => posted.push(message), featureLevel: () => 1 });
@@ -76,7 +76,7 @@ test("a backup that holds too much history is given up, the history is freed, an
   );
 });
 
-test("no further reader is given up while the held history shrinks", () => {
+test("no further reader is aborted while the pinned history is shrinking", () => {
   let given = 0;
   const readers = { giveUpOldest: (): boolean => (given += 1) > 0 };
   const held = new HeldHistory([readers], 10);

@@ -1,21 +1,20 @@
 /**
- * Bounds the history that backups and scans keep from being freed after it was compacted. The quota
- * does not count it. Without this bound, a client that reads slowly, or that means harm, could make
- * it grow for as long as others write. Beyond the bound, backups and scans are given up one by one,
- * the oldest first.
+ * Limits the compacted history that backups and scans keep from being freed. The quota does not
+ * count it, so a slow or malicious reader could otherwise make it grow for as long as others write.
+ * Above the limit, backups and scans are aborted one at a time, oldest first.
  */
 
-/** They may hold as much as the quota allows for all data, and at least this much. */
+/** Readers may retain as much as the current data size, and at least this much. */
 const HELD_BYTES_MIN = 256 << 20;
 /**
- * The pause between two looks. What the last one held is freed meanwhile, so that the next one need
- * not go too soon.
+ * Interval between checks. It gives the last aborted reader's history time to be freed, so that the
+ * next is not aborted prematurely.
  */
 const LOOK_MS = 1_000;
 
-/** Something that reads the state for a long time. */
+/** A set of long-running readers of the state. */
 export interface LongReaders {
-  /** Gives up the reader that began first. Returns false if there is none. */
+  /** Aborts the oldest reader. Returns false if there is none. */
   giveUpOldest(max: number): boolean;
 }
 
@@ -30,13 +29,13 @@ export class HeldHistory {
   #lookAt = 0;
   #seenBytes = 0;
 
-  /** The readers that stand first are given up first. */
+  /** Readers earlier in the list are aborted first. */
   constructor(readers: readonly LongReaders[], bytesMin: number = HELD_BYTES_MIN) {
     this.#readers = readers;
     this.#bytesMin = bytesMin;
   }
 
-  /** Runs once a turn, while there are readers. */
+  /** Called once per iteration while there are readers. */
   poll(state: HeldState, now: number): void {
     if (now < this.#lookAt) return;
     this.#lookAt = now + LOOK_MS;

@@ -32,7 +32,7 @@ function put(machine: KvMachine, clockMs: number, count = 1): void {
   apply(machine, clockMs, { record: batch.finish(), commands: count });
 }
 
-test("history is compacted within a sixtieth of its time after that time has passed, and never before", () => {
+test("history is compacted within a sixtieth of the retention period after it expires, and never before", () => {
   const machine = create();
   const keeper = new HistoryKeeper(rules({}), machine);
   const madeAt: number[] = [0, 0];
@@ -42,7 +42,7 @@ test("history is compacted within a sixtieth of its time after that time has pas
     keeper.note(machine);
     const batch = keeper.upkeep(machine, clockMs);
     if (batch !== undefined) apply(machine, clockMs, batch);
-    // The state that was present a minute ago can still be read.
+    // The state as of a minute ago is still readable.
     const then = madeAt.findLastIndex((at) => at <= clockMs - 60_000);
     assert.ok(machine.readableFrom <= Math.max(1, then), `at ${clockMs} from ${machine.readableFrom}, not ${then}`);
     if (clockMs > 62_100) assert.ok(madeAt[machine.readableFrom + 1]! > clockMs - 62_100, "history that is too old is gone");
@@ -50,7 +50,7 @@ test("history is compacted within a sixtieth of its time after that time has pas
   assert.ok(machine.readableFrom > 300);
 });
 
-test("without further writes, history is compacted in time except for the last revisions, and then the keeper waits for nothing", () => {
+test("without further writes, all but the last revisions are compacted on time, and then the keeper goes idle", () => {
   const machine = create();
   const keeper = new HistoryKeeper(rules({ revisionsMin: 3 }), machine);
   put(machine, 1_000, 50);
@@ -71,7 +71,7 @@ test("without further writes, history is compacted in time except for the last r
   assert.ok(now <= 1_001 + 62_000);
 });
 
-test("a keeper that does not know the age of the history keeps it as long as if it were new", () => {
+test("a keeper treats history of unknown age as new", () => {
   const machine = create();
   put(machine, 1_000_000, 100);
   const keeper = new HistoryKeeper(rules({}), machine);
@@ -82,7 +82,7 @@ test("a keeper that does not know the age of the history keeps it as long as if 
   assert.equal(machine.readableFrom, machine.revision);
 });
 
-test("changed bounds are proposed at once, and history without bounds is kept for ever", () => {
+test("changed limits are proposed immediately, and unlimited history is kept forever", () => {
   const machine = create();
   put(machine, 0, 100);
   const all = {
@@ -105,7 +105,7 @@ test("changed bounds are proposed at once, and history without bounds is kept fo
   assert.equal(bounded.upkeep(machine, 0), undefined);
 });
 
-test("all members of a cluster compact the same history by its age, even if the leader changes", async () => {
+test("all members compact the same history by age, even across leader changes", async () => {
   const cluster = await createTestCluster({ seed: 11, engine: { history: { ms: 20_000, revisionsMin: 5 } } });
   let leader = await cluster.leader();
   const first = await leader.put("k", "0");

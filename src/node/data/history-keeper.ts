@@ -1,35 +1,35 @@
 /**
- * Decides when a leader compacts history by age, and sets the other bounds of history.
+ * Decides when a leader compacts history by age, and sets the other history limits.
  *
- * Each member takes samples of the lease clock and the revision from the entries that it applies.
- * The samples tell which revision was the present one an hour ago, for example. All members read
- * the same values. So a new leader goes on where the old one was, and nothing of this must be part
- * of the state. A member that is opened begins with one sample of what it finds. Until that sample
- * is old enough, older history is kept longer, never shorter.
+ * Each member samples the lease clock and revision from the entries that it applies, which tells it
+ * which revision was current, say, an hour ago. All members see the same values, so a new leader
+ * resumes where the old one left off and none of this needs to be replicated. A newly opened member
+ * starts with one sample of the state that it finds. Until that sample is old enough, history is
+ * retained longer than configured, never shorter.
  *
- * The bounds on revisions and bytes are part of the state. Whoever leads sets them through the log,
- * and they hold at every entry.
+ * The revision and byte limits are part of the state. The leader sets them through the log, and
+ * they are enforced at every entry.
  */
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import type { StateBatch } from "../context/replicated-state.ts";
 
-/** How much history is kept. */
+/** History retention policy. */
 export interface HistoryRules {
   /**
-   * Younger history is kept, as far as the other bounds allow. Infinity means that age does not
-   * count.
+   * History younger than this is retained, subject to the other limits. Infinity disables
+   * compaction by age.
    */
   readonly ms: number;
-  /** This many of the last revisions are kept, however old they are. */
+  /** Number of recent revisions retained regardless of age. */
   readonly revisionsMin: number;
   readonly revisionsMax: number;
   /** Logical bytes (docs/formats.md). */
   readonly bytesMax: number;
 }
 
-/** Returns the rules that a node's options set. */
+/** Returns the retention policy from a node's options. */
 export function historyRules(options: NodeOptions): HistoryRules {
   const { historyMs, historyRevisionsMin, historyRevisionsMax, historyBytesMax } = options;
   return { ms: historyMs, revisionsMin: historyRevisionsMin, revisionsMax: historyRevisionsMax, bytesMax: historyBytesMax };
@@ -40,19 +40,16 @@ interface Sample {
   readonly revision: number;
 }
 
-/**
- * The number of samples within the time that is kept. So history is kept longer than asked for by
- * at most one such part.
- */
+/** Number of samples per retention period. History outlives the period by at most one sampling interval. */
 const PARTS = 60;
 const SAMPLES_MAX: number = PARTS + 4;
 const STEP_MS_MIN = 10;
 
-/** Each node has one. */
+/** One per node. */
 export class HistoryKeeper {
   readonly #rules: HistoryRules;
   readonly #stepMs: number;
-  /** Both values rise from sample to sample. The revision was the present one at that reading. */
+  /** The revision that was current at each clock reading. Both values increase from sample to sample. */
   #samples: Sample[] = [];
 
   constructor(rules: HistoryRules, machine: KvMachine) {
@@ -61,25 +58,25 @@ export class HistoryKeeper {
     this.reset(machine);
   }
 
-  /** Tells whether history is only ever taken away by a compaction by hand. */
+  /** Whether history is removed only by manual compaction. */
   get keepsAll(): boolean {
     const { ms, revisionsMax, bytesMax } = this.#rules;
     return ms === Number.POSITIVE_INFINITY && revisionsMax === Number.MAX_SAFE_INTEGER && bytesMax === Number.MAX_SAFE_INTEGER;
   }
 
-  /** Another state has replaced the present one. */
+  /** Called when the state has been replaced. */
   reset(machine: KvMachine): void {
     this.#samples = [{ clockMs: machine.clockMs, revision: machine.revision }];
   }
 
-  /** Entries were applied. This costs next to nothing. */
+  /** Called after entries are applied. Very cheap. */
   note({ clockMs, revision }: KvMachine): void {
     if (clockMs >= this.#samples.at(-1)!.clockMs + this.#stepMs) this.#take(clockMs, revision);
   }
 
   /**
-   * The reading of the lease clock at which upkeep() will have something to do if nothing else
-   * happens. Infinity means never.
+   * Returns the lease clock reading at which upkeep() will next have work, absent other changes, or
+   * Infinity for never.
    */
   dueAt(machine: KvMachine): number {
     const { ms, revisionsMin } = this.#rules;
@@ -87,7 +84,7 @@ export class HistoryKeeper {
     const { readableFrom, revision } = machine;
     if (ms === Number.POSITIVE_INFINITY || revision - revisionsMin <= readableFrom) return Number.POSITIVE_INFINITY;
     const last = this.#samples.at(-1)!;
-    // The revisions since the last sample need a sample soon, even if nothing more is written.
+    // Revisions since the last sample must be sampled soon, even if no more writes arrive.
     const sampledAt = last.revision < revision ? last.clockMs + this.#stepMs : Number.POSITIVE_INFINITY;
     for (const sample of this.#samples) {
       if (sample.revision > readableFrom) return Math.min(sample.clockMs + ms, sampledAt);
@@ -95,7 +92,7 @@ export class HistoryKeeper {
     return sampledAt;
   }
 
-  /** Returns what a leader is to propose at this reading of the lease clock, or undefined. */
+  /** Returns what a leader should propose at this lease clock reading, if anything. */
   upkeep(machine: KvMachine, clockMs: number): StateBatch | undefined {
     if (clockMs < this.dueAt(machine)) return undefined;
     const { ms, revisionsMin, revisionsMax, bytesMax } = this.#rules;
@@ -112,14 +109,14 @@ export class HistoryKeeper {
     return commands === 0 ? undefined : { record: batch.finish(), commands, bytes: 0 };
   }
 
-  /** Tells whether the state has other bounds than these rules. */
+  /** Returns whether the state's limits differ from this policy. */
   #bounds({ history }: KvMachine): boolean {
     return history.revisionsMax !== this.#rules.revisionsMax || history.bytesMax !== this.#rules.bytesMax;
   }
 
   #take(clockMs: number, revision: number): void {
     this.#samples.push({ clockMs, revision });
-    // Of all samples that are old enough, only the newest is needed.
+    // Only the newest of the sufficiently old samples is needed.
     while (this.#samples.length > 2 && this.#samples[1]!.clockMs <= clockMs - this.#rules.ms) this.#samples.shift();
     if (this.#samples.length > SAMPLES_MAX) this.#samples.shift();
   }

@@ -1,7 +1,7 @@
 /**
- * The key-value data as the state of a node. This object holds the machine and its memory, serves
- * the watches, ranges and point reads of this node's callers, and publishes what their threads read
- * from shared memory. Of Raft it knows only how far it has come.
+ * The key-value store as a node's replicated state. It owns the state machine and its memory,
+ * serves local callers' watches, ranges and point reads, and publishes what their threads read from
+ * shared memory. Of Raft it sees only the progress.
  */
 import { SUSPENSION_MS } from "../../core/raft/options.ts";
 import { readSnapshot } from "../../core/kv/snapshots/writing.ts";
@@ -55,9 +55,9 @@ const MAINTAIN_RECORDS = 1_000;
 /** Results are sent complete until this many bytes are unread. Beyond that, the caller reads their long values itself. */
 const PUSHED_VALUE_BYTES_MAX: number = 3 << 20;
 /**
- * The intervals of all watches may have this many bytes for each watch that is allowed, and at
- * least WATCHED_BYTES_MIN. Ordinary keys never reach this. The longest keys would otherwise use
- * many times the memory that a watch is expected to need.
+ * Budget for watch interval keys per allowed watch, with a total of at least WATCHED_BYTES_MIN.
+ * Ordinary keys never reach it, but maximum-length keys would otherwise use many times a watch's
+ * expected memory.
  */
 const WATCHED_BYTES = 1_024;
 const WATCHED_BYTES_MIN: number = 1 << 20;
@@ -68,10 +68,10 @@ export interface KvStateOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly watchersMax: number;
-  /** The most bytes that the results of one entry may have. */
+  /** Maximum size of one entry's results. */
   readonly answerBytesMax: number;
   readonly history: HistoryRules;
-  /** NodeOptions explains both. */
+  /** See NodeOptions for both. */
   readonly turnRecordsMax?: number | undefined;
   readonly watchPartEvents?: number | undefined;
 }
@@ -92,17 +92,17 @@ export class KvState implements ReplicatedState {
   readonly #maintenance: MaintenanceCalls;
   readonly #held: HeldHistory;
   readonly #history: HistoryKeeper;
-  /** onCaughtUp() was called. */
+  /** Whether onCaughtUp() has been called. */
   #caughtUp = false;
   #earlyWatches: (ToNode & { readonly kind: "watch" })[] = [];
-  /** The bytes of their intervals. */
+  /** Total size of their intervals. */
   #earlyBytes = 0;
   /** How many bytes of omitted values are added to the results of the current entry. */
   #valueBytesMax = 0;
   #wallOffset = Number.NaN;
-  /** Makes the error for those who want to read wrong data. Undefined while the data are right. */
+  /** Creates the error for reads of diverged data. Undefined while the data is trusted. */
   #refusal: ((mayHaveApplied: boolean) => EngineError) | undefined;
-  /** Callers' threads are told when this table grows. */
+  /** The table whose growth is reported to callers' threads. */
   #growing: NodeMachine["table"] | undefined;
 
   constructor(options: KvStateOptions) {
@@ -185,11 +185,11 @@ export class KvState implements ReplicatedState {
     };
   }
 
-  /** The present machine. */
+  /** The current state machine. */
   get kv(): KvMachine {
     return this.#machine.kv;
   }
-  /** Always true, because a new state is restored beside the present one. */
+  /** Always true, because a new state is restored alongside the current one. */
   get isReady(): boolean {
     return true;
   }
@@ -280,7 +280,7 @@ export class KvState implements ReplicatedState {
 
   compaction(bytes: number): StateBatch | undefined {
     const { kv } = this.#machine;
-    // After a compaction by hand up to the present revision there is no history left to keep.
+    // A manual compaction up to the current revision leaves no history to preserve.
     if (this.#history.keepsAll && kv.readableFrom < kv.revision) return undefined;
     const revision = kv.revisionFreeing(bytes);
     if (revision === 0) return undefined;
@@ -297,7 +297,7 @@ export class KvState implements ReplicatedState {
     return new MachineRestoring(this.#random);
   }
 
-  /** A new state replaces the present one as a whole. */
+  /** Replaces the entire state. */
   replace(restored: StateRestoring): void {
     const { machine } = restored as MachineRestoring;
     this.#refusal = undefined;
@@ -339,8 +339,8 @@ export class KvState implements ReplicatedState {
 
   onRaftMoved(raft: Raft): void {
     const { table } = this.#machine;
-    // This comes before any message leaves. An answer on another member may depend on the new
-    // commit index, and a lease read here must not fall behind it.
+    // Must precede any send. A response on another member may depend on the new commit index, and a
+    // local lease read must not lag behind it.
     table.setShared(SHARED_COMMIT_INDEX, raft.commitIndex);
     if (raft.leaseUntil() === 0) table.setShared(SHARED_LEASE_UNTIL, 0);
     if (!raft.isAlone) table.setShared(SHARED_ALONE, 0);
@@ -360,22 +360,20 @@ export class KvState implements ReplicatedState {
     }
     table.setShared(SHARED_COMMIT_INDEX, raft.commitIndex);
     table.setShared(SHARED_APPLIED_INDEX, kv.appliedIndex);
-    // Readers look at the distance of the clocks first, and at the lease afterwards. So the lease
-    // is written first. A reader that sees the distance from after a suspension then also sees that
-    // the earlier lease is gone.
+    // Readers load the clock offset before the lease, so store the lease first. A reader that sees
+    // the offset from after a suspend then also sees that the earlier lease is gone.
     table.setShared(SHARED_LEASE_UNTIL, raft.leaseUntil());
     const offset = this.#clock.wallNow() - this.#clock.now();
-    // The old value stays while the clocks agree. Otherwise many short suspensions would go
-    // unnoticed, as in Raft's own check.
+    // Keep the old value while the clocks agree, as Raft's own check does. Otherwise a series of
+    // short suspends would go unnoticed.
     if (!(Math.abs(offset - this.#wallOffset) <= SUSPENSION_MS)) this.#wallOffset = offset;
     table.setShared(SHARED_WALL_OFFSET, this.#wallOffset);
     table.setShared(SHARED_ALONE, raft.isAlone ? 1 : 0);
     table.setShared(SHARED_OPEN, this.#caughtUp ? 1 : 0);
   }
   /**
-   * A watch that begins now must not tell what a reopened node still has to apply. So it waits
-   * until the node has caught up once. Later writes and reads of this node's callers wait behind
-   * it.
+   * A new watch must not report the entries that a reopened node has yet to apply, so it waits
+   * until the node first catches up. Later writes and reads from local callers queue behind it.
    */
   get holdsCalls(): boolean {
     return this.#earlyWatches.length > 0;
@@ -428,7 +426,7 @@ export class KvState implements ReplicatedState {
   }
 
   pump(now: number): boolean {
-    // Watches wait until the data are right again. Operators may still ask for a hash.
+    // Watches wait until the data is repaired. Operators can still request a hash.
     if (this.#refusal !== undefined) return this.#maintenance.step(now);
     const behind = this.#watching.pump(now);
     const isRead = this.#ranges.step(() => this.#clock.now());

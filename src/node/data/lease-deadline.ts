@@ -1,11 +1,11 @@
 /**
- * Tells until when one kept lease can be relied on. The value lies in memory that the node's thread
- * and the application's thread share. The node moves it, and the application reads it without
- * waiting for anybody, even if no timer of either can fire.
+ * The deadline until which a kept-alive lease can be relied on, in memory shared between the node's
+ * thread and the application's. The node advances it and the application reads it without blocking,
+ * even if neither thread's timers can fire.
  *
- * The deadline is the time at which the last answered renewal left, plus the time to live, minus a
- * margin for clocks that run at different rates. Time that the holder's machine was suspended since
- * then is taken off too. The monotonic clock stood still meanwhile, but the lease did not.
+ * The deadline is the send time of the last acknowledged renewal, plus the TTL, minus a margin for
+ * clock drift. Time that the holder's machine has since spent suspended is subtracted too, because
+ * the monotonic clock stopped while the lease kept running.
  */
 import { SUSPENSION_MS } from "../../core/raft/options.ts";
 import type { Clock } from "../../host/clock.ts";
@@ -13,62 +13,61 @@ import type { Clock } from "../../host/clock.ts";
 const DEADLINE = 0;
 const ELAPSED_OFFSET = 1;
 const WORDS = 2;
-/** A deadline that raise() never passes. The lease was lost, and stays lost. */
+/** Sentinel deadline that raise() never replaces, so that a lost lease stays lost. */
 const LOST = -(2n ** 62n);
 
 /**
- * Returns how much earlier than the members a holder counts its lease as gone. It is a tenth of the
- * time to live, as for leader leases, but at least 50 ms, and at most nine tenths.
+ * Returns how much earlier than the members a holder considers its lease expired: a tenth of the
+ * TTL, as for leader leases, but at least 50 ms and at most nine tenths of the TTL.
  */
 export function heldMarginMs(ttlMs: number): number {
   return Math.min(Math.max(ttlMs / 10, SUSPENSION_MS), ttlMs * 0.9);
 }
 
-/** A moment on two clocks. */
+/** One instant, read from two clocks. */
 export interface Moment {
   /** On the monotonic clock. */
   readonly now: number;
   /**
-   * On a clock that goes on while the machine is suspended. Where the system has none that nobody
-   * can set, this is the wall clock.
+   * On a clock that keeps running during suspend. Falls back to the wall clock if the system has no
+   * such clock that cannot be set.
    */
   readonly elapsed: number;
 }
 
 /**
- * The monotonic clock is read last. If it were read first, a pause of the thread between the two
- * would look like sleep that a renewal has already counted. It would hide as much of the next
- * suspension.
+ * Reads the monotonic clock last. Otherwise a thread pause between the two reads would look like
+ * sleep that a renewal has already accounted for, and would mask that much of the next suspend.
  */
 export function momentOf(clock: Clock): Moment {
   const elapsed = clock.elapsedNow?.() ?? clock.wallNow();
   return { now: clock.now(), elapsed };
 }
 
-/** Returns whole microseconds, because shared memory is read in whole words as integers. */
+/** Converts to whole microseconds, because shared memory is accessed as integer words. */
 const micros = (ms: number): bigint => BigInt(Math.floor(ms * 1_000));
 
 export class HeldSlot {
   readonly buffer: SharedArrayBuffer;
   readonly #words: BigInt64Array;
 
-  /** A new deadline lies in the past until it is raised. */
+  /** A new deadline is in the past until it is raised. */
   constructor(buffer: SharedArrayBuffer = new SharedArrayBuffer(WORDS * 8)) {
     this.buffer = buffer;
     this.#words = new BigInt64Array(buffer);
   }
 
   /**
-   * A grant or a renewal that left at `sent` was answered. This never moves the deadline back, and
-   * never revives a lost lease.
+   * Records that a grant or renewal sent at `sent` was acknowledged. Never moves the deadline back
+   * or revives a lost lease.
    */
   raise(sent: Moment, ttlMs: number): void {
     const deadline = micros(sent.now + ttlMs - heldMarginMs(ttlMs));
     for (;;) {
       const before = Atomics.load(this.#words, DEADLINE);
       if (before === LOST || before >= deadline) return;
-      // The offset is written first. A reader that sees it with the old deadline gets no more time
-      // than the old deadline allows.
+      // Store the offset first. A reader that pairs it with the old deadline gets no more time than
+      // the old deadline allows.
       Atomics.store(this.#words, ELAPSED_OFFSET, micros(sent.elapsed - sent.now));
       if (Atomics.compareExchange(this.#words, DEADLINE, before, deadline) === before) return;
     }
@@ -79,14 +78,14 @@ export class HeldSlot {
   }
 
   /**
-   * Returns 0 once the lease can no longer be relied on. Otherwise it returns the lesser of the
-   * times that the two clocks leave.
+   * Returns the remaining time by whichever clock leaves less, or 0 once the lease can no longer be
+   * relied on.
    */
   remainingMs({ now, elapsed }: Moment): number {
     const deadline = Atomics.load(this.#words, DEADLINE);
     if (deadline === LOST || deadline === 0n) return 0;
     const sleptMs = elapsed - now - Number(Atomics.load(this.#words, ELAPSED_OFFSET)) / 1_000;
-    // Wall clocks show whole milliseconds.
+    // Wall clocks have millisecond resolution.
     return Math.max(0, Number(deadline) / 1_000 - now - Math.max(0, sleptMs - 1));
   }
 }

@@ -14,7 +14,7 @@ import type { OwnWrite } from "../context/replicated-state.ts";
 
 const idOf = (number: number): string => number.toString(16).padStart(16, "0");
 
-/** The machine of this clock may sleep. Then only the wall clock goes on. */
+/** A clock whose machine can be suspended, during which only the wall clock advances. */
 class SleepingClock extends ManualClock {
   sleptMs = 0;
 
@@ -23,10 +23,7 @@ class SleepingClock extends ManualClock {
   }
 }
 
-/**
- * The system of this clock knows how much time has passed while it slept, as Linux does. Somebody
- * may also set its wall clock.
- */
+/** A clock whose system tracks time spent suspended, as Linux does. Its wall clock can also be set. */
 class KnowingClock extends SleepingClock {
   setMs = 0;
 
@@ -73,7 +70,7 @@ class Bench {
     return slot;
   }
 
-  /** Lets time pass in turns of a millisecond. The keeper runs in each turn. */
+  /** Advances time in 1 ms iterations, running the keeper in each. */
   pass(ms: number): void {
     for (let i = 0; i < ms; i++) {
       this.clock.advance(1);
@@ -81,7 +78,7 @@ class Bench {
     }
   }
 
-  /** Returns the ids of the leases that the write renews. */
+  /** Returns the IDs of the leases that the write renews. */
   ids(write: OwnWrite): (string | undefined)[] {
     const reader = new CommandReader();
     reader.open(write.record.subarray(BATCH_PREFIX_BYTES), 1);
@@ -102,7 +99,7 @@ class Bench {
   }
 }
 
-test("a lease is renewed after a third of its time to live, and the new time counts from when the renewal was sent", () => {
+test("a lease is renewed after a third of its TTL, and the new TTL counts from when the renewal was sent", () => {
   const bench = new Bench();
   const slot = bench.keep(1);
   assert.equal(bench.left(slot), 900 - heldMarginMs(900));
@@ -133,7 +130,7 @@ test("leases that are nearly due are renewed in the same command", () => {
   assert.deepEqual(bench.ids(bench.writes[1]!), [idOf(1), idOf(2), idOf(3)]);
 });
 
-test("a lease has only one renewal under way, and a failed renewal is tried again until the deadline", () => {
+test("a lease has one renewal in flight at a time, and a failed renewal is retried until the deadline", () => {
   const bench = new Bench();
   const slot = bench.keep(1);
   bench.pass(310);
@@ -156,7 +153,7 @@ test("a lease has only one renewal under way, and a failed renewal is tried agai
   assert.equal(bench.writes.length, 2);
 });
 
-test("a lease that the members no longer have is lost at once", () => {
+test("a lease that the cluster no longer has is lost immediately", () => {
   const bench = new Bench();
   const slot = bench.keep(1);
   const other = bench.keep(2);
@@ -167,7 +164,7 @@ test("a lease that the members no longer have is lost at once", () => {
   assert.deepEqual(bench.posted, [{ kind: "lost", call: 1 }]);
 });
 
-test("a lease is not renewed while the application's thread is blocked for too long, and is renewed again when it runs", () => {
+test("renewals pause while the application thread is blocked for too long, and resume when it runs", () => {
   const bench = new Bench();
   const slot = bench.keep(1, 900, 200);
   const other = bench.keep(2, 900, 30_000);
@@ -206,7 +203,7 @@ test("a released lease is not renewed, and a stopped keeper renews nothing", () 
   assert.deepEqual(bench.posted, []);
 });
 
-test("many leases are soon renewed by a few commands, even if they began at different times", () => {
+test("many leases soon coalesce into a few renewal commands, even if they started at different times", () => {
   const bench = new Bench();
   for (let keep = 1; keep <= 1_000; keep++) {
     if (keep % 3 === 0) bench.clock.advance(1);
@@ -232,7 +229,7 @@ test("many leases are soon renewed by a few commands, even if they began at diff
   assert.equal(bench.keeper.count, 1_000);
 });
 
-test("the keeper does not look at very many leases while none of them is due", () => {
+test("the keeper does not scan many leases while none is due", () => {
   const bench = new Bench();
   for (let keep = 1; keep <= 10_000; keep++) bench.keep(keep, 600_000 + keep);
   bench.keep(10_001, 900);
@@ -254,7 +251,7 @@ test("the keeper does not look at very many leases while none of them is due", (
   assert.ok(looks < 100, `${looks} looks at slots`);
 });
 
-test("after a suspension of the machine, the keeper checks all leases when the next one is due", () => {
+test("after a suspend, the keeper checks all leases when the next one is due", () => {
   const bench = new Bench();
   const slot = bench.keep(1, 60_000);
   bench.keep(2, 900);
@@ -264,7 +261,7 @@ test("after a suspension of the machine, the keeper checks all leases when the n
   assert.equal(bench.left(slot), 0);
 });
 
-test("the time of a suspension is subtracted from a lease, whichever clock shows it", () => {
+test("time spent suspended counts against a lease, whichever clock reveals it", () => {
   const slot = new HeldSlot();
   slot.raise({ now: 1_000, elapsed: 5_000_000 }, 10_000);
   assert.equal(slot.remainingMs({ now: 2_000, elapsed: 5_001_000 }), 8_000);
@@ -275,8 +272,8 @@ test("the time of a suspension is subtracted from a lease, whichever clock shows
     8_000,
     "a wall clock that was set back does not prolong the lease",
   );
-  // Another holder of the same memory sees the same. A later renewal counts from the time at which
-  // it was sent.
+  // Another view of the same memory sees the same value. A later renewal counts from when it was
+  // sent.
   const other = new HeldSlot(slot.buffer);
   other.raise({ now: 3_000, elapsed: 5_100_000 }, 10_000);
   assert.equal(slot.remainingMs({ now: 4_000, elapsed: 5_101_000 }), 8_000);
@@ -287,7 +284,7 @@ test("the time of a suspension is subtracted from a lease, whichever clock shows
   assert.equal(other.remainingMs({ now: 9_000, elapsed: 5_106_000 }), 0);
 });
 
-test("setting the wall clock ends no lease if the system knows the elapsed time, and all leases are renewed to be safe", () => {
+test("setting the wall clock expires no lease if the system tracks elapsed time, but all leases are renewed to be safe", () => {
   for (const setMs of [3_600_000, -3_600_000]) {
     const clock = new KnowingClock();
     const bench = new Bench(clock);
@@ -301,7 +298,7 @@ test("setting the wall clock ends no lease if the system knows the elapsed time,
       [7_900, 7_900, 7_900],
     );
     assert.equal(bench.writes.length, 1, "one write renews all leases");
-    // The clock still notices a suspension, whatever the wall clock was set to in the meantime.
+    // The clock still detects a suspend, however the wall clock was set in the meantime.
     clock.sleptMs = 60_000;
     clock.setMs = setMs - 60_000;
     assert.deepEqual(
@@ -311,6 +308,6 @@ test("setting the wall clock ends no lease if the system knows the elapsed time,
   }
 });
 
-test("the margin of a lease is a tenth of its time to live, but at least 50 ms, and at most nine tenths", () => {
+test("a lease's margin is a tenth of its TTL, but at least 50 ms and at most nine tenths", () => {
   assert.deepEqual([10, 100, 400, 5_000, 60_000].map(heldMarginMs), [9, 50, 50, 500, 6_000]);
 });

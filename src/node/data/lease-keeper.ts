@@ -1,13 +1,13 @@
 /**
- * Renews the leases that this node's application keeps. That happens in the node's thread, so that
- * a busy application does not lose them. All leases that are about due are renewed by one command.
- * It goes through the log like any write, and so survives failovers.
+ * Renews the application's kept-alive leases on the node's thread, so that a busy application does
+ * not lose them. All leases that are nearly due share one renewal command, which goes through the
+ * log like any write and therefore survives failover.
  *
- * A lease is given up at its holder's own deadline, or when the members say that it is gone. It is
- * not renewed while the application's thread has not run for longer than its holder allows.
+ * A lease is considered lost at its holder's own deadline, or when the cluster reports it gone. It
+ * is not renewed while the application's thread has been stalled for longer than its holder allows.
  *
- * Each lease is looked at when something is due for it, or when a command leaves that it can join.
- * So the work of a turn grows with those leases, not with all.
+ * A lease is visited only when something is due for it or when it can join an outgoing command, so
+ * the cost of an iteration scales with those leases and not with the total.
  */
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { RENEWED_LEASES_MAX } from "../../core/kv/limits.ts";
@@ -21,22 +21,22 @@ import { HeldSlot, momentOf, type Moment } from "./lease-deadline.ts";
 import type { OwnWrite } from "../context/replicated-state.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 
-/** A lease is renewed when this part of its time to live has passed since its last renewal left. */
+/** Fraction of the TTL, from when the last renewal was sent, after which a lease is renewed. */
 const RENEW_AT = 1 / 3;
 /**
- * A lease for which this part has passed is renewed together with one that is due. So leases of the
- * same age come to be renewed together.
+ * Fraction of the TTL after which a lease piggybacks on another's renewal, so that leases of
+ * similar age converge into one batch.
  */
 const JOIN_AT = 1 / 6;
-/** After a failed renewal, the next attempt comes after this part of the time to live. */
+/** Fraction of the TTL to wait before retrying a failed renewal. */
 const RETRY_AFTER = 1 / 12;
 
 export type KeepCall = ToNode & { readonly kind: "keep" };
 
-/** The leases are looked at no more often than this. */
+/** Minimum interval between checks of the leases. */
 const LOOKS_APART_MS = 20;
 
-/** The place of a lease in one of the keeper's heaps. */
+/** A lease's entry in one of the keeper's heaps. */
 interface KeptPlace extends Timed {
   readonly kept: Kept;
 }
@@ -51,13 +51,11 @@ class Kept {
   readonly caller: Caller | undefined;
   dueAt = 0;
   isUnderWay = false;
-  /**
-   * When the lease must be looked at, at the latest: when it is due, or at its holder's deadline.
-   */
+  /** The next time to check the lease: when it is due for renewal, or at its holder's deadline. */
   readonly look: KeptPlace;
   /**
-   * Says from when on the lease can be renewed together with others. It is in no heap while a
-   * renewal is under way.
+   * The earliest time at which the lease can join another's renewal. Not in a heap while a renewal
+   * is in flight.
    */
   readonly join: KeptPlace;
 
@@ -80,15 +78,15 @@ export interface KeeperOptions {
   post(message: FromNode): void;
 }
 
-/** Each node has one, for all leases that its callers keep. */
+/** One per node, for all of its callers' kept-alive leases. */
 export class Keeper {
   readonly #options: KeeperOptions;
   readonly #kept = new Map<number, Kept>();
   readonly #looks = new DeadlineHeap<KeptPlace>();
   readonly #joins = new DeadlineHeap<KeptPlace>();
-  /** The shortest time to live of all leases since there was none. */
+  /** The shortest TTL seen since the keeper was last empty. */
   #shortestMs = Number.POSITIVE_INFINITY;
-  /** How far the wall clock was ahead of the monotonic one when they last agreed. */
+  /** Offset of the wall clock from the monotonic clock when they last agreed. */
   #wallOffset = 0;
   #nextAt = Number.POSITIVE_INFINITY;
   #isStopped = false;
@@ -101,7 +99,7 @@ export class Keeper {
     return this.#kept.size;
   }
 
-  /** When pump() has something to do next. */
+  /** The next time that pump() has work. */
   get nextAt(): number {
     return this.#nextAt;
   }
@@ -115,7 +113,7 @@ export class Keeper {
     this.#await(kept, call.sentAt + kept.ttlMs * RENEW_AT);
   }
 
-  /** The lease is not renewed any more. A renewal that is under way may still take effect. */
+  /** Stops renewing the lease. An in-flight renewal may still take effect. */
   release(call: CallId): void {
     const kept = this.#kept.get(call);
     if (kept !== undefined) this.#forget(kept);
@@ -128,19 +126,19 @@ export class Keeper {
     if (this.#kept.size === 0) this.#shortestMs = Number.POSITIVE_INFINITY;
   }
 
-  /** The node does not know how the leases stand. Their holders are told that they are lost. */
+  /** Reports all leases to their holders as lost, because the node no longer knows their state. */
   loseAll(): void {
     for (const kept of [...this.#kept.values()]) this.#lose(kept);
   }
 
-  /** The node ends. Nothing is renewed any more, and the holders' deadlines run out. */
+  /** Stops all renewals when the node stops. The holders' deadlines then run out. */
   stop(): void {
     this.#isStopped = true;
     for (const kept of this.#kept.values()) this.#forget(kept);
     this.#nextAt = Number.POSITIVE_INFINITY;
   }
 
-  /** Renews the leases that are due. Returns true if something is to be sent. */
+  /** Renews the leases that are due. Returns whether there is anything to send. */
   pump(turnNow: number): boolean {
     const isInDoubt = this.#kept.size > 0 && this.#hasWallClockMoved();
     if (turnNow < this.#nextAt && !isInDoubt) return false;
@@ -158,11 +156,11 @@ export class Keeper {
       const isDue = !kept.isUnderWay && kept.dueAt <= now;
       if (isDue && isAlive(kept, now)) {
         hasDue = true;
-        // The lease may have been passed over while its application did not run.
+        // The lease may have been skipped while its application was stalled.
         if (kept.join.deadline > now) this.#joinAt(kept, now);
       }
-      // A lease whose application does not run stays due. It is looked at until the application
-      // runs again.
+      // The lease of a stalled application stays due, and is rechecked until the application runs
+      // again.
       const dueMs = isDue ? kept.ttlMs * RETRY_AFTER : kept.dueAt - now;
       this.#lookAt(kept, now + Math.max(1, kept.isUnderWay ? remainingMs : Math.min(remainingMs, dueMs)));
     }
@@ -174,8 +172,8 @@ export class Keeper {
   }
 
   /**
-   * Tells whether the wall clock has moved against the monotonic one. Then the machine was
-   * suspended, or somebody has set the wall clock.
+   * Returns whether the wall clock has shifted against the monotonic clock, which indicates a
+   * suspend or a clock adjustment.
    */
   #hasWallClockMoved(): boolean {
     const { clock } = this.#options;
@@ -186,10 +184,9 @@ export class Keeper {
   }
 
   /**
-   * Finds the leases that a suspension has ended, and renews all others at once. There is one pause
-   * that no clock of the machine shows: that of a virtual machine that was stopped from outside.
-   * Its wall clock is set afterwards, and only the members know whether its leases have ended
-   * meanwhile.
+   * Finds the leases that expired during a suspend and renews all others immediately. No local
+   * clock reveals the pause of a virtual machine that was stopped externally: its wall clock is
+   * adjusted afterward, and only the cluster knows whether its leases expired.
    */
   #doubtAll(now: number): void {
     for (const kept of this.#kept.values()) {
@@ -204,7 +201,7 @@ export class Keeper {
     this.#looks.add(look);
   }
 
-  /** No renewal is under way for the lease, and the next one is due at that time. */
+  /** Marks the lease as having no renewal in flight, with the next due at the given time. */
   #await(kept: Kept, dueAt: number): void {
     kept.isUnderWay = false;
     kept.dueAt = dueAt;
@@ -237,7 +234,7 @@ export class Keeper {
       renewed.push(kept);
       if (renewed.length === RENEWED_LEASES_MAX) break;
     }
-    // One command has one caller. Most often all leases are the application's.
+    // A command has a single caller. Usually all leases belong to the application.
     const byCaller = new Map<string | undefined, Kept[]>();
     for (const kept of renewed) {
       if (byCaller.get(kept.caller?.text)?.push(kept) === undefined) byCaller.set(kept.caller?.text, [kept]);
@@ -253,7 +250,7 @@ export class Keeper {
     this.#options.write({
       record: batch.finish(),
       commands: 1,
-      // After that time nobody could rely on the lease any more.
+      // After this the lease can no longer be relied on anyway.
       timeoutMs: Math.max(1, timeoutMs),
       done: (results) => this.#onRenewed(renewed, sent, results),
       failed: () => this.#onFailed(renewed),
@@ -263,7 +260,7 @@ export class Keeper {
   #onRenewed(renewed: readonly Kept[], sent: Moment, results: Uint8Array): void {
     const reader = new ResultReader(results);
     if (!reader.next()) return this.#onFailed(renewed);
-    // A lease that its holder may not renew any more is lost, as one that has ended.
+    // A lease that its holder is no longer permitted to renew is lost, as if it had expired.
     if (reader.refusal !== undefined && reader.refusal.code !== "writeDenied") return this.#onFailed(renewed);
     for (const [place, kept] of renewed.entries()) {
       if (this.#kept.get(kept.call) !== kept) continue;
@@ -277,10 +274,7 @@ export class Keeper {
     }
   }
 
-  /**
-   * The node had no leader, or too much to do. The renewal is tried again until the holder's
-   * deadline.
-   */
+  /** The node had no leader or was overloaded. Retries the renewal until the holder's deadline. */
   #onFailed(renewed: readonly Kept[]): void {
     if (this.#isStopped) return;
     const { now } = momentOf(this.#options.clock);

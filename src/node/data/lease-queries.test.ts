@@ -75,7 +75,7 @@ test("a lease with many keys is read in slices, and its remaining time follows t
   assert.deepEqual(keys, keys.toSorted());
 });
 
-test("the keys of a lease wait for a thread that is behind, and questions without keys pass them", () => {
+test("listing a lease's keys waits for a lagging thread, and requests without keys overtake it", () => {
   const { reads, posted, unread } = setUp(machineWith(3_000));
   unread.sent(1, unread.roomFor(1) - 1);
   for (const call of [get(1), get(2), get(3, false)]) reads.add(call, 0);
@@ -88,7 +88,7 @@ test("the keys of a lease wait for a thread that is behind, and questions withou
   assert.deepEqual(answered(), [1, 3, 2]);
 });
 
-test("all leases are listed in the order in which they expire, and no turn sorts many of them", () => {
+test("leases are listed in expiry order, and no iteration sorts many of them", () => {
   const machine = machineWith(0);
   const ids = Array.from({ length: 10_000 }, (_, at) => (at + 1).toString(16).padStart(16, "0"));
   const ttlMs = (at: number): number => 6_000 + ((at * 7_919) % 1_000);
@@ -110,7 +110,7 @@ test("all leases are listed in the order in which they expire, and no turn sorts
   );
 });
 
-test("leases are read only between two entries, and the answer for a missing lease says that it is missing", () => {
+test("leases are read only between entries, and a missing lease is reported as missing", () => {
   const machine = machineWith(10);
   const { reads, posted } = setUp(machine);
   begin(machine, (batch) => batch.revokeLease(LEASE));
@@ -125,7 +125,7 @@ test("leases are read only between two entries, and the answer for a missing lea
   assert.ok(posted[1]?.kind === "leases" && posted[1].count === 0);
 });
 
-test("a call that times out gets one error, as does a call whose node ends, and a cancelled call gets none", () => {
+test("a call gets one error if it times out or its node stops, and none if it is canceled", () => {
   const machine = machineWith(3_000);
   const { reads, posted, time } = setUp(machine);
   reads.add(get(1), 0);
@@ -145,7 +145,7 @@ test("a call that times out gets one error, as does a call whose node ends, and 
   assert.equal(posted.length, 2);
 });
 
-test("when a snapshot replaces the state, a lease is read again from its beginning", () => {
+test("when a snapshot replaces the state, a lease read restarts", () => {
   const machine = machineWith(3_000);
   const { reads, posted } = setUp(machine);
   reads.add(get(1), 0);

@@ -1,9 +1,9 @@
 /**
- * Serves questions about leases: the ids of all, or one lease with its keys. It works in slices,
- * between entries. reads.ts has decided before that the answer may be given now.
+ * Serves lease queries: all IDs, or one lease with its keys. Work is done in slices between
+ * entries, after reads.ts has established that the read may be served.
  *
- * The time that a lease has left is computed with this member's reading of the lease clock. That
- * reading is behind the leader's by the time that one message takes.
+ * A lease's remaining TTL is computed from this member's reading of the lease clock, which trails
+ * the leader's by one message delay.
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { LeaseListing, type LeaseReading } from "../../core/kv/reads/lease-reads.ts";
@@ -14,7 +14,7 @@ import { unreadBytesOf } from "../context/call-table.ts";
 import type { UnreadAnswers } from "./unread-answers.ts";
 
 const SLICE_RECORDS = 500;
-/** The share of a listing in one slice. It takes less than a millisecond. */
+/** Listing work per slice, which takes under a millisecond. */
 const SLICE_COMPARISONS = 20_000;
 const TURN_MS_MAX = 2;
 
@@ -29,12 +29,12 @@ interface Waiting {
 export interface LeaseReadsOptions {
   readonly machine: KvMachine;
   now(): number;
-  /** Returns the lease clock as this member knows it. */
+  /** Returns this member's reading of the lease clock. */
   clockMs(): number;
   post(message: FromNode): void;
-  /** Bounds the keys in one answer. Default: ANSWER_BYTES_MAX. */
+  /** Limit on the size of the keys in one response. Default: ANSWER_BYTES_MAX. */
   readonly answerBytesMax?: number;
-  /** Long answers wait until their thread has looked at earlier ones. */
+  /** Backpressure: large responses wait until their thread has consumed earlier ones. */
   readonly unread: UnreadAnswers;
 }
 
@@ -42,7 +42,7 @@ export class LeaseReads {
   readonly #options: LeaseReadsOptions;
   readonly #bytesMax: number;
   #machine: KvMachine;
-  /** The number of calls that callers may have pending bounds this list. */
+  /** Bounded by the limit on callers' pending calls. */
   #queue: Waiting[] = [];
 
   constructor(options: LeaseReadsOptions) {
@@ -51,14 +51,14 @@ export class LeaseReads {
     this.#bytesMax = options.answerBytesMax ?? ANSWER_BYTES_MAX;
   }
 
-  /** The state may be read now. */
+  /** Queues a call that may now read the state. */
   add(call: LeaseCall, now: number): void {
     this.#queue.push({ call, deadline: now + call.timeoutMs, reading: undefined });
   }
 
   /**
-   * Does the share of one turn. Returns true if there is more to do at once. Nothing begins while
-   * an entry is being applied, so turns must go on until then.
+   * Does one iteration's work. Returns whether more can be done immediately. Nothing starts in the
+   * middle of an entry, so iterations must continue until the entry is applied.
    */
   step(): boolean {
     if (this.#queue.length === 0) return false;
@@ -86,7 +86,7 @@ export class LeaseReads {
     this.#options.post(answer);
   }
 
-  /** Returns true once the call is answered. */
+  /** Returns true once the response has been sent. */
   #answer(waiting: Waiting): boolean {
     const { call } = waiting;
     const machine = this.#machine;
@@ -128,7 +128,7 @@ export class LeaseReads {
     if (at >= 0) this.#queue.splice(at, 1)[0]!.reading?.cancel();
   }
 
-  /** A snapshot has replaced the state. All reading begins anew. */
+  /** Called when a snapshot has replaced the state. All reads restart. */
   replace(machine: KvMachine): void {
     for (const waiting of this.#queue) {
       waiting.reading?.cancel();

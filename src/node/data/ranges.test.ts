@@ -61,7 +61,7 @@ function call(id: number, more: Partial<ToNode & { readonly kind: "range" }> = {
   };
 }
 
-test("a turn reads a bounded number of records of all ranges together, and every range is completed", () => {
+test("an iteration reads a bounded number of records across all ranges, and every range completes", () => {
   const posted: FromNode[] = [];
   const machine = filled();
   const ranges = new Ranges(machine, (message) => posted.push(message));
@@ -69,13 +69,13 @@ test("a turn reads a bounded number of records of all ranges together, and every
   for (let id = 1; id <= count; id++) ranges.add(call(id), 0);
   let turns = 0;
   while (ranges.step(() => 0)) assert.ok(++turns <= 1_000);
-  // There are 20 ranges of 5,000 records, and a turn reads 10,000 records.
+  // There are 20 ranges of 5,000 records, and an iteration reads 10,000 records.
   assert.ok(turns >= 9, `${turns} turns`);
   assert.equal(posted.length, count);
   for (const message of posted) assert.ok(message.kind === "range" && message.returned === RECORDS && message.count === RECORDS);
 });
 
-test("a turn of ranges ends when its time is over", () => {
+test("range work stops when the iteration's time budget is spent", () => {
   const ranges = new Ranges(filled(), () => {});
   for (let id = 1; id <= 20; id++) ranges.add(call(id), 0);
   let now = 0;
@@ -87,7 +87,7 @@ test("a turn of ranges ends when its time is over", () => {
   assert.ok(looks <= 3, `${looks} looks at the clock`);
 });
 
-test("a range gets an error when its node ends or when it times out, and nothing when it is cancelled", () => {
+test("a range gets an error if its node stops or it times out, and nothing if it is canceled", () => {
   const posted: FromNode[] = [];
   const machine = filled();
   const ranges = new Ranges(machine, (message) => posted.push(message));
@@ -108,20 +108,20 @@ test("a range gets an error when its node ends or when it times out, and nothing
     ranges.step(() => 0),
     false,
   );
-  // The ranges do not hold history any more.
+  // The ranges no longer pin history.
   write(machine, 100);
   while (!machine.maintain(10_000));
   assert.equal(machine.freedRevision, machine.compactRevision);
 });
 
-test("a pin is removed when its caller cancels it, and after a minute without use", () => {
+test("a pin is released when its caller cancels it, or after a minute of disuse", () => {
   const posted: FromNode[] = [];
   const machine = filled(10);
   const ranges = new Ranges(machine, (message) => posted.push(message));
   ranges.add(call(1, { pin: true, bytesMax: 100 }), 0);
   ranges.add(call(2, { pin: true, bytesMax: 100 }), 0);
-  // These two calls do not get a pin, because there is nothing left to read. One has read the
-  // whole range, and the other has reached its limit.
+  // These two calls get no pin because nothing is left to read: one read the whole range, and the
+  // other reached its limit.
   ranges.add(call(4, { pin: true, bytesMax: 10_000 }), 0);
   ranges.add(call(5, { pin: true, bytesMax: 10_000, request: { ...call(5).request, limit: 3 } }), 0);
   assert.equal(
@@ -131,7 +131,7 @@ test("a pin is removed when its caller cancels it, and after a minute without us
   assert.equal(ranges.pinned, 2);
   ranges.cancel(1);
   assert.equal(ranges.pinned, 1);
-  // The deadlines of the calls come first.
+  // The calls' deadlines come first.
   assert.equal(ranges.expire(1_000), 60_000);
   ranges.add(call(3, { pinned: 2 }), 30_000);
   assert.equal(
@@ -148,7 +148,7 @@ test("a pin is removed when its caller cancels it, and after a minute without us
   assert.equal(machine.freedRevision, machine.compactRevision);
 });
 
-test("a thread that does not read its answers gets no further ones, waits without a timeout, and does not hold up other threads", () => {
+test("backpressure makes a thread that does not read its responses wait without a timeout, and other threads are unaffected", () => {
   const posted: FromNode[] = [];
   const ranges = new Ranges(filled(1_000), (message) => posted.push(message), { answerBytesMax: 50_000 });
   const callsOf = (owner: number): number =>
@@ -171,7 +171,7 @@ test("a thread that does not read its answers gets no further ones, waits withou
   }
 });
 
-test("reads that do not fit into one answer are returned to the caller, and are answered when it asks again", () => {
+test("reads that do not fit in one response are returned to the caller and served on its next request", () => {
   const posted: FromNode[] = [];
   const machine = filled(0);
   const batch = new CommandBatch();
@@ -214,7 +214,7 @@ test("reads that do not fit into one answer are returned to the caller, and are 
   );
 });
 
-test("a range in one piece is refused if it is larger than the process's memory allows", () => {
+test("an unpaginated range is rejected if it is too large for the process's memory", () => {
   const posted: FromNode[] = [];
   const ranges = new Ranges(filled(), (message) => posted.push(message), { answerBytesMax: 10_000 });
   ranges.add(call(1), 0);

@@ -1,8 +1,8 @@
 /**
- * Reads points, ranges and read-only transactions for this node's callers. Points are answered at
- * once. The others are read in slices and by turns, so that neither a large range nor many at once
- * make a turn long. A thread that does not look at its answers gets no more until it has. reads.ts
- * has decided before that the answer may be given now.
+ * Serves point reads, ranges and read-only transactions for local callers, after reads.ts has
+ * established that they may be served. Point reads complete immediately. The others run round-robin
+ * in slices, so that neither one large range nor many concurrent ones prolong an iteration. A
+ * thread that is not consuming its responses gets no more until it does.
  */
 import { PINS_MAX } from "../../core/kv/table/pins.ts";
 import type { KvMachine, Pin } from "../../core/kv/machine/machine.ts";
@@ -15,14 +15,11 @@ import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
 import { ScanPins } from "./scan-pins.ts";
 import { UnreadAnswers } from "./unread-answers.ts";
 
-/** Reads whose threads are behind are looked at again after this time. */
+/** Recheck interval for reads held back by backpressure. */
 const HELD_MS = 1_000;
-/** The share of one range before the next one has its turn. */
+/** Records read from one range before moving on to the next. */
 const SLICE_RECORDS = 500;
-/**
- * The share of all ranges in one turn of the node. Both bounds count, and the time is some
- * milliseconds.
- */
+/** Budget for all ranges in one iteration. Both the record limit and the time limit apply. */
 const TURN_RECORDS = 10_000;
 const TURN_MS_MAX = 4;
 
@@ -30,7 +27,7 @@ type RangeCall = ToNode & { readonly kind: "range" };
 type TxnCall = ToNode & { readonly kind: "readTxn" };
 type PointsCall = ToNode & { readonly kind: "read" };
 
-/** Where a thread has so little room left, points are answered as if it had this. */
+/** Minimum response budget for point reads, however little the thread has left. */
 const POINTS_BYTES_MIN = 65_536;
 
 /** One read of omitted values ends behind this many bytes. */
@@ -41,16 +38,16 @@ const VALUE_PINS_MAX = 4_096;
 interface Reading {
   readonly call: RangeCall | TxnCall | PointsCall;
   readonly deadline: number;
-  /** It is undefined until the first slice. A range that waits holds no memory. */
+  /** Undefined until the first slice, so that a queued range holds no memory. */
   reading: RangeReading | TxnReading | undefined;
 }
 
 export class Ranges {
-  /** Counts the answers to writes too. */
+  /** Also counts write responses. */
   readonly unread: UnreadAnswers;
   readonly #post: (message: FromNode) => void;
   #machine: KvMachine;
-  /** The number of calls that callers may have pending bounds this list. */
+  /** Bounded by the limit on callers' pending calls. */
   #queue: Reading[] = [];
   readonly #scans = new ScanPins();
   /** The history that holds the omitted values of results, by the call of the write. */
@@ -61,8 +58,8 @@ export class Ranges {
   #expireAt = Number.POSITIVE_INFINITY;
 
   /**
-   * `answerBytesMax` bounds the answers that one thread has not looked at. `turnRecordsMax` lowers
-   * how many records are read in one turn.
+   * `answerBytesMax` limits each thread's unconsumed responses. `turnRecordsMax` lowers the number
+   * of records read per iteration.
    */
   constructor(
     machine: KvMachine,
@@ -92,12 +89,12 @@ export class Ranges {
       );
   }
 
-  /** When expire() will have something to do, as of the last look. */
+  /** The next time that expire() has work, as of the last check. */
   get expireAt(): number {
     return this.#expireAt;
   }
 
-  /** The state may be read now. The call is answered at the present revision or a later one. */
+  /** Accepts a call that may now read the state. It is served at the current revision or a later one. */
   add(call: RangeCall | TxnCall | PointsCall, now: number): void {
     if (call.kind === "read" && this.unread.roomFor(call.call) > 0) return this.#answer(call);
     if (call.kind === "range") this.#scans.touch(call.pinned, now);
@@ -106,13 +103,13 @@ export class Ranges {
     this.#queue.push({ call, deadline, reading: undefined });
   }
 
-  /** Reads for about the share of one turn. Returns true if there is more to do at once. */
+  /** Reads for about one iteration's budget. Returns whether more can be done immediately. */
   step(now: () => number): boolean {
     if (this.#queue.length === 0) return false;
     const until = now() + TURN_MS_MAX;
     let records = this.#turnRecords;
     const rest: Reading[] = [];
-    /** Those whose threads have not looked at their answers yet. */
+    /** Reads whose threads have not yet consumed earlier responses. */
     const held: Reading[] = [];
     let at = 0;
     while (at < this.#queue.length && records > 0) {
@@ -133,7 +130,7 @@ export class Ranges {
       records -= this.#sliceRecords;
       if (now() >= until) break;
     }
-    // The reads that were not reached come first next time.
+    // Reads that were not reached go first next time.
     this.#queue = held.concat(this.#queue.slice(at), rest);
     return this.#queue.length > held.length;
   }
@@ -150,12 +147,12 @@ export class Ranges {
       revision === 0 ? this.#machine.read(reads, count, bytesMax) : this.#machine.readAt(reads, count, revision, bytesMax);
     if (!(answers instanceof Uint8Array)) return this.#fail(call.call, readRefusal(answers, revision));
     this.unread.sent(call.call, answers.length);
-    // Keys of one revision are answered together or not at all.
+    // Keys read at a specific revision are returned all together or not at all.
     const leftOut = revision === 0 && answers.length >= bytesMax ? leftOutOf(reads, count, answers) : undefined;
     this.#post({ kind: "read", call: call.call, answers, ...(leftOut === undefined ? {} : { leftOut }) });
   }
 
-  /** Returns undefined if the call makes no sense. Then its caller was told already. */
+  /** Returns undefined if the call is invalid, in which case it has already been failed. */
   #begin(call: RangeCall | TxnCall): RangeReading | TxnReading | undefined {
     if (call.kind === "range") {
       const pinned = this.#scans.has(call.pinned);
@@ -203,12 +200,12 @@ export class Ranges {
     this.#post({ kind: "range", call: call.call, kvs, returned, count, more, revision });
   }
 
-  /** Gives up the scan that began first (held-history.ts). It ends with COMPACTED. */
+  /** Aborts the oldest scan (held-history.ts), which ends with COMPACTED. */
   giveUpOldest(): boolean {
     return this.#scans.releaseOldest() || this.#values.releaseOldest();
   }
 
-  /** Gives up the read, and the pin that it may have taken. */
+  /** Cancels the read and releases any pin that it took. */
   cancel(call: CallId): void {
     const at = this.#queue.findIndex((one) => one.call.call === call);
     if (at >= 0) this.#queue.splice(at, 1)[0]!.reading?.cancel();
@@ -217,8 +214,8 @@ export class Ranges {
   }
 
   /**
-   * A snapshot has replaced the state. All reading begins anew, and pins of the old state hold
-   * nothing any more.
+   * Called when a snapshot has replaced the state. All reads restart, and pins on the old state are
+   * dropped.
    */
   replace(machine: KvMachine): void {
     for (const one of this.#queue) {
@@ -230,15 +227,13 @@ export class Ranges {
     this.#machine = machine;
   }
 
-  /**
-   * Fails the calls that take too long, and releases pins that nobody uses. Returns when to look
-   * again.
-   */
+  /** Fails calls that have timed out and releases idle pins. Returns the next deadline. */
   expire(now: number): number {
     if (now < this.#expireAt) return this.#expireAt;
     let next = Number.POSITIVE_INFINITY;
     this.#queue = this.#queue.filter((one) => {
-      // A range does not time out while it waits for its caller's thread to read earlier answers.
+      // A range does not time out while waiting for its caller's thread to consume earlier
+      // responses.
       const isHeld = this.unread.roomFor(one.call.call) <= 0;
       if (one.deadline > now || isHeld) {
         next = Math.min(next, isHeld ? now + HELD_MS : one.deadline);
@@ -273,8 +268,8 @@ export class Ranges {
 }
 
 /**
- * Returns why a read has no answer. `asked` is its revision, or undefined for the present one or
- * for several.
+ * Returns the error for a rejected read. `asked` is its revision, or undefined for the current one
+ * or for several.
  */
 export function readRefusal(
   { refused, revision }: ReadRefused,

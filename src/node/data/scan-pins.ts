@@ -1,7 +1,6 @@
 /**
- * The revisions that scans of this node's callers have pinned. A scan reads all its pages as of
- * one revision, so that history must not be freed meanwhile. A scan that nobody reads loses its
- * pin after a minute.
+ * Revisions pinned by local callers' scans. A scan reads all its pages at one revision, whose
+ * history must not be freed in the meantime. An idle scan loses its pin after a minute.
  */
 import { SCANS_MAX } from "../../core/kv/table/pins.ts";
 import type { UserQuota } from "../../core/kv/accounts/user-quota.ts";
@@ -10,10 +9,7 @@ import { EngineError } from "../../errors.ts";
 import type { CallId } from "../context/boundary.ts";
 import { userQuotaError } from "../context/user-quota-error.ts";
 
-/**
- * A scan that was not read for this long loses its pin. It ends with COMPACTED if its revision is
- * freed then.
- */
+/** Idle time after which a scan loses its pin. It ends with COMPACTED if its revision is then freed. */
 const SCAN_IDLE_MS = 60_000;
 
 interface ScanPin {
@@ -22,9 +18,9 @@ interface ScanPin {
   usedAt: number;
 }
 
-/** Each node has one. A scan has the id of the call that has begun it. */
+/** One per node. A scan is identified by the call that started it. */
 export class ScanPins {
-  /** The pins, the oldest first. */
+  /** Oldest first. */
   readonly #pins = new Map<CallId, ScanPin>();
   readonly #counts = new Map<string, number>();
 
@@ -36,7 +32,7 @@ export class ScanPins {
     return this.#pins.has(scan);
   }
 
-  /** Notes that the scan asks for another page. */
+  /** Records that the scan requested another page. */
   touch(scan: CallId, now: number): void {
     const held = this.#pins.get(scan);
     if (held !== undefined) held.usedAt = now;
@@ -77,7 +73,7 @@ export class ScanPins {
     for (const scan of [...this.#pins.keys()]) this.release(scan);
   }
 
-  /** Releases the oldest pin. Its scan ends with COMPACTED. Returns false if there is none. */
+  /** Releases the oldest pin, so that its scan ends with COMPACTED. Returns false if there is none. */
   releaseOldest(): boolean {
     for (const scan of this.#pins.keys()) {
       this.release(scan);
@@ -86,7 +82,7 @@ export class ScanPins {
     return false;
   }
 
-  /** Releases the pins of scans that nobody reads. Returns when it must be called next. */
+  /** Releases the pins of idle scans. Returns the next deadline. */
   expire(now: number): number {
     let next = Number.POSITIVE_INFINITY;
     for (const [scan, { usedAt }] of this.#pins) {

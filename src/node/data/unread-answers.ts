@@ -8,7 +8,7 @@ import { ownerOf } from "../context/call-ids.ts";
 import type { CallId } from "../context/boundary.ts";
 
 export class UnreadAnswers {
-  /** The bound for each thread. The last answer may exceed it. */
+  /** Per-thread limit. The last response may overshoot. */
   readonly #bytesMax: number;
   readonly #bytes = new Map<number, number>();
 
@@ -17,16 +17,16 @@ export class UnreadAnswers {
   }
 
   /**
-   * Returns how many bytes the thread of this call may still be sent. It is 0 or less if the thread
-   * must first look at earlier answers.
+   * Returns how many more bytes may be sent to this call's thread, or 0 or less if it must first
+   * consume earlier responses.
    */
   roomFor(call: CallId): number {
     return this.#bytesMax - (this.#bytes.get(ownerOf(call)) ?? 0);
   }
 
   /**
-   * Tells whether the thread of this call lacks room even for long answers to its writes. That takes
-   * half as much again as the bound, because reads alone often reach the bound.
+   * Returns whether this call's thread has no capacity even for large write responses. The
+   * threshold is 1.5 times the limit, because reads alone often reach the limit.
    */
   isFarBehind(call: CallId): boolean {
     return this.roomFor(call) < -this.#bytesMax / 2;
@@ -37,7 +37,7 @@ export class UnreadAnswers {
     this.#bytes.set(owner, (this.#bytes.get(owner) ?? 0) + bytes);
   }
 
-  /** The thread has looked at so many bytes. Infinity means that it has ended. */
+  /** Records that the thread consumed this many bytes. Infinity means that it has exited. */
   taken(call: CallId, bytes: number): void {
     const owner = ownerOf(call);
     const left = (this.#bytes.get(owner) ?? 0) - bytes;

@@ -30,7 +30,7 @@ function put(machine: KvMachine): void {
   while (!machine.step(10));
 }
 
-test("an event for a thousand watches is packed once", () => {
+test("an event for 1,000 watches is packed once", () => {
   const posted: FromNode[] = [];
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const watching = new NodeWatches(machine, (message) => posted.push(message));
@@ -46,7 +46,7 @@ test("an event for a thousand watches is packed once", () => {
   assert.equal(new Set(told.map(({ bytes }) => bytes.buffer)).size, 1);
 });
 
-test("a watch gets progress only when it got nothing else for the whole interval", () => {
+test("a watch gets progress only after a whole idle interval", () => {
   const posted: FromNode[] = [];
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const watching = new NodeWatches(machine, (message) => posted.push(message));
@@ -64,7 +64,7 @@ test("a watch gets progress only when it got nothing else for the whole interval
   assert.equal(watching.deadline, 4_500);
 });
 
-test("a watch gets no further progress if its reader does not read it", () => {
+test("a watch gets no further progress until its reader consumes the last one", () => {
   const posted: FromNode[] = [];
   const machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const watching = new NodeWatches(machine, (message) => posted.push(message));

@@ -1,6 +1,6 @@
 /**
- * The watches of this node's callers. The hub (core/kv/watches) finds their events. This file adds
- * progress at regular intervals, and sends everything to the callers.
+ * Local callers' watches. The hub (core/kv/watches) finds their events, and this file adds periodic
+ * progress notifications and delivers everything to the callers.
  */
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { REVISION_PART_EVENTS, WatchHub } from "../../core/kv/watches/hub.ts";
@@ -8,10 +8,10 @@ import type { FromNode, ToNode } from "../context/boundary.ts";
 import { DeadlineHeap } from "./deadline-heap.ts";
 
 const PUMP_RECORDS = 2_000;
-/** Progress comes at most this much late, so that thousands of watches are looked at rarely. */
+/** Progress notifications may be this late, so that thousands of watches are checked infrequently. */
 const PROGRESS_STEP_MS = 20;
 
-/** A watch that wants to hear at regular intervals that there is nothing new. */
+/** A watch that wants periodic progress notifications while it has no events. */
 interface ReadProgress {
   readonly id: number;
   readonly intervalMs: number;
@@ -26,7 +26,7 @@ export class NodeWatches {
   readonly #hub: WatchHub;
   #askedAt = Number.NEGATIVE_INFINITY;
 
-  /** `partEvents` lowers the number of events up to which a revision is told as a whole. */
+  /** `partEvents` lowers the event count above which a revision is fragmented. */
   constructor(machine: KvMachine, post: (message: FromNode) => void, partEvents: number = REVISION_PART_EVENTS) {
     this.#hub = new WatchHub(machine);
     this.#post = post;
@@ -38,7 +38,7 @@ export class NodeWatches {
     return this.#hub.count;
   }
 
-  /** The bytes of the intervals of all watches. */
+  /** Total size of all watches' intervals. */
   get keyBytes(): number {
     return this.#hub.keyBytes;
   }
@@ -72,7 +72,7 @@ export class NodeWatches {
     this.#hub.rebase(machine);
   }
 
-  /** Sends what there is. Returns true if there may be more at once. */
+  /** Sends pending output. Returns whether more may be available immediately. */
   pump(now: number): boolean {
     const watches = this.#hub;
     if (watches.count === 0) return false;
@@ -87,7 +87,7 @@ export class NodeWatches {
         bytes: output.bytes,
         count: output.count,
         reason: output.reason,
-        // The hub says which revision is gone. Callers need the first one that is still there.
+        // The hub reports the compacted revision, but callers need the first one still available.
         compactRevision: (output.compactRevision ?? 0) + 1,
         more: output.more,
       });
@@ -102,10 +102,10 @@ export class NodeWatches {
       this.#deadlines.remove(due);
       const silentSince = Math.max(watches.toldAt(due.id), due.deadline - due.intervalMs);
       const isSilent = silentSince + due.intervalMs <= now;
-      // A watch without credit has a reader that does not read. Progress would pile up there.
+      // A watch without credit is not being read, so progress notifications would pile up.
       if (isSilent && watches.hasCredit(due.id)) watches.requestProgress(due.id);
       due.deadline = (isSilent ? now : silentSince) + due.intervalMs;
-      // With a very short interval this loop must still end.
+      // Guarantees that the loop terminates even with a very short interval.
       due.deadline = Math.max(due.deadline, now + 1);
       this.#deadlines.add(due);
     }
@@ -118,7 +118,7 @@ export class NodeWatches {
     this.#deadlines.remove(progress);
   }
 
-  /** When pump() must be called next, at the latest. */
+  /** The latest time for the next pump(). */
   get deadline(): number {
     const { first } = this.#deadlines;
     return first === undefined ? Number.POSITIVE_INFINITY : Math.max(first.deadline, this.#askedAt + PROGRESS_STEP_MS);

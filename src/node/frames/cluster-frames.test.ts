@@ -18,7 +18,7 @@ const join = (parts: readonly Uint8Array[]): Uint8Array => new Uint8Array(Buffer
 const number = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
 const memberId = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n }).map((id) => id.toString(16).padStart(16, "0"));
 
-test("every frame is decoded as it was encoded", () => {
+test("every frame round-trips", () => {
   const addresses = fc.array(fc.webUrl().filter(isClientAddress), { maxLength: 16 });
   fc.assert(fc.property(addresses, (list) => assert.deepEqual(decodeAnnounce(join(encodeAnnounce(list))), list)));
   const plain = { noNullPrototype: true };
@@ -38,7 +38,7 @@ test("every frame is decoded as it was encoded", () => {
   fc.assert(fc.property(disks, (disk) => assert.deepEqual(decodeFullDisk(join(encodeFullDisk(disk))), disk)));
 });
 
-test("an address is 1 to 256 bytes without blanks or control characters", () => {
+test("an address is 1 to 256 bytes without whitespace or control characters", () => {
   for (const good of ["http://10.0.0.1:2379", "https://[::1]:1", "http://prüfung:1", `http://${"x".repeat(249)}`])
     assert.ok(isClientAddress(good), good);
   for (const bad of [
@@ -56,7 +56,7 @@ test("an address is 1 to 256 bytes without blanks or control characters", () => 
     assert.ok(!isClientAddress(bad), String(bad));
 });
 
-test("hostile bytes are decoded to undefined, without an exception", () => {
+test("hostile bytes decode to undefined without throwing", () => {
   const decoders = [decodeAnnounce, decodeFullDisk, decodeMoveLeader, decodeMoveLeaderAnswer];
   const property = fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
     for (const decode of decoders) decode(bytes);

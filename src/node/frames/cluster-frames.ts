@@ -1,7 +1,7 @@
 /**
- * Frames with which members tell each other where clients reach them, who is to lead, and whether
- * their disks are full. They are built like the frames of peer-frames.ts: the first byte is the
- * type. Decoding never throws, and returns undefined for anything malformed.
+ * Frames for announcing client addresses, transferring leadership and reporting full disks. As in
+ * peer-frames.ts, the first byte is the type. Decoders never throw and return undefined for
+ * malformed input.
  */
 import { hexOfWords } from "../../core/bytes.ts";
 import { decodeText, encodeText } from "../../host/text.ts";
@@ -15,12 +15,12 @@ export const FRAME_MOVE_LEADER_ANSWER = 36;
 export const FRAME_FULL_DISK = 37;
 export const FRAME_PRIORITY = 46;
 
-/** The longest client address, in bytes of UTF-8. */
+/** Maximum length of a client address, in UTF-8 bytes. */
 export const CLIENT_ADDRESS_BYTES_MAX = 256;
 
 /**
- * Asks the leader of `term` to make another member the leader: `to`, or the one whose log is
- * furthest. `bootId` and `request` name the call at its sender.
+ * Asks the leader of `term` to transfer leadership to `to`, or else to the member with the most
+ * up-to-date log. `bootId` and `request` identify the call on the sender.
  */
 export interface MoveLeaderFrame {
   readonly bootId: number;
@@ -29,13 +29,10 @@ export interface MoveLeaderFrame {
   readonly to: MemberId | undefined;
 }
 
-/** The place of an outcome in this list is its number on the wire. */
+/** An outcome's index in this list is its wire value. */
 export const MOVE_OUTCOMES = ["begun", "unknown", "learner", "unreachable", "lagging", "nobody"] as const;
 
-/**
- * Names the leader's decision. Only "begun" starts a transfer. All others are refusals, and
- * nothing was changed.
- */
+/** The leader's decision. Only "begun" starts a transfer. The rest are rejections with no effect. */
 export type MoveOutcome = (typeof MOVE_OUTCOMES)[number];
 
 export interface MoveLeaderAnswerFrame {
@@ -50,20 +47,20 @@ const ANSWER_BYTES = 24;
 const FULL_DISK_BYTES = 16;
 
 /**
- * Tells whether this can be the address of a member for clients: 1 to 256 bytes without blanks or
- * control characters.
+ * Returns whether this is a valid client address: 1 to 256 bytes with no whitespace or control
+ * characters.
  */
 export function isClientAddress(address: unknown): address is string {
   if (typeof address !== "string" || address.length > CLIENT_ADDRESS_BYTES_MAX) return false;
   return /^[^\p{Cc}\p{Cs}\p{Z}]+$/u.test(address) && encodeText(address).byteLength <= CLIENT_ADDRESS_BYTES_MAX;
 }
 
-/** Tells whether a member may announce these addresses. */
+/** Returns whether a member may announce these addresses. */
 export function areClientAddresses(addresses: readonly unknown[]): addresses is readonly string[] {
   return addresses.length <= CLIENT_ADDRESSES_MAX && addresses.every(isClientAddress);
 }
 
-/** Announces where clients reach the sender. The addresses must be valid (areClientAddresses). */
+/** Announces the sender's client addresses, which must be valid (areClientAddresses). */
 export function encodeAnnounce(addresses: readonly string[]): readonly Uint8Array[] {
   const parts: Uint8Array[] = [Uint8Array.of(FRAME_ANNOUNCE, addresses.length)];
   for (const address of addresses) {
@@ -138,12 +135,12 @@ export function decodeMoveLeaderAnswer(frame: Uint8Array): MoveLeaderAnswerFrame
 }
 
 /**
- * Names what the sender lacks, in the order of the numbers on the wire. "quota" means that its
- * disk has space, but that the quota on bytes or on keys has none.
+ * What the sender has run out of, in wire value order. "quota" means that the disk has space but
+ * the byte or key quota is exhausted.
  */
 const LACKS = ["nothing", "disk", "quota"] as const;
 
-/** Tells whether the sender has space for more, and how many bytes its files take. */
+/** Reports whether the sender has free space, and the size of its files. */
 export interface FullDiskFrame {
   readonly lacks: (typeof LACKS)[number];
   readonly usedBytes: number;
@@ -165,10 +162,10 @@ export function decodeFullDisk(frame: Uint8Array): FullDiskFrame | undefined {
   return lacks === undefined || !isCount(usedBytes) ? undefined : { lacks, usedBytes };
 }
 
-/** The priorities are from 0 to this. */
+/** Priorities range from 0 to this value. */
 export const PRIORITY_MAX = 100;
 
-/** Tells the leader how much the sender is to lead. */
+/** Reports the sender's leadership priority to the leader. */
 export function encodePriority(priority: number): readonly Uint8Array[] {
   return [Uint8Array.of(FRAME_PRIORITY, priority)];
 }

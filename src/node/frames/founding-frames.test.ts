@@ -16,7 +16,7 @@ const ID = "0123456789abcdef";
 const member = { id: ID, name: "n1", peerAddress: "127.0.0.1:1", clientAddresses: [], incarnation: ID, promotable: false };
 const question: FoundingQuestion = { member, list: ID, backup: "digest 0", featureLevel: 1, waitsFor: "a cluster", holds: ID };
 
-test("questions and answers are decoded as they were encoded", () => {
+test("requests and responses round-trip", () => {
   assert.deepEqual(decodeFoundingQuestion(encodeFoundingQuestion(question)), question);
   const first = { ...question, backup: undefined, holds: undefined };
   assert.deepEqual(decodeFoundingQuestion(encodeFoundingQuestion(first)), first);
@@ -30,11 +30,11 @@ test("questions and answers are decoded as they were encoded", () => {
   for (const answer of answers) assert.deepEqual(decodeFoundingAnswer(encodeFoundingAnswer(answer)), answer);
 });
 
-test("a founding question is never taken for the question of a node that wants to join", () => {
+test("a bootstrap request is never mistaken for a join request", () => {
   assert.equal(decodeJoinQuestion(encodeFoundingQuestion(question)), undefined);
 });
 
-test("whatever has a wrong shape is decoded to undefined, without an exception", () => {
+test("malformed messages decode to undefined without throwing", () => {
   const encode = (value: object): Uint8Array => Buffer.from(JSON.stringify(value));
   for (const wrong of [
     { member: null },

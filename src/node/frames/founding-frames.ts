@@ -1,7 +1,6 @@
 /**
- * The question that members ask each other until their cluster is founded, and its answers
- * (members/founding.ts). They are JSON. Decoding never throws, and returns undefined for anything
- * malformed.
+ * The JSON request and responses that members exchange until their cluster is bootstrapped
+ * (members/founding.ts). Decoders never throw and return undefined for malformed input.
  */
 import { isFeatureLevel, isMemberId } from "../../core/raft/configuration-codec.ts";
 import type { MemberRecord } from "../../core/raft/configuration.ts";
@@ -11,35 +10,35 @@ import { decodeFields, decodeRecord, isText } from "./join-frames.ts";
 import { checkMeta } from "./peer-frames.ts";
 
 export interface FoundingQuestion {
-  /** The founding configuration is to have this record of the member that asks. */
+  /** The requester's record for the initial configuration. */
   readonly member: MemberRecord;
-  /** A digest of its founding list. Members with the same digest mean the same cluster. */
+  /** Digest of its bootstrap list. Members with the same digest intend the same cluster. */
   readonly list: string;
   /** A digest of its bootstrap token, if it has one. */
   readonly token?: string | undefined;
-  /** The digest of the backup that it begins with, if there is one. */
+  /** Digest of the backup that it is restoring, if any. */
   readonly backup?: string | undefined;
-  /** The highest feature level that it knows (core/levels.ts). */
+  /** The highest feature level that it supports (core/levels.ts). */
   readonly featureLevel: number;
-  /** The cluster that it waits for, as a text for people. */
+  /** Human-readable description of the cluster that it is waiting for. */
   readonly waitsFor: string;
-  /** The id of the cluster whose founding it has on its disk, if there is one. */
+  /** ID of the cluster whose initial configuration it has persisted, if any. */
   readonly holds?: string | undefined;
 }
 
 export type FoundingAnswer =
-  /** The member waits too, and has nothing to say. */
+  /** The responder is also waiting and has nothing to report. */
   | { readonly kind: "wait" }
-  /** The founder proposes to found this cluster. */
+  /** The bootstrapping member proposes this cluster. */
   | { readonly kind: "propose"; readonly clusterId: string; readonly founding: SnapshotMeta }
-  /** The founding that the asker holds is in force. */
+  /** The initial configuration that the requester holds is in effect. */
   | { readonly kind: "active"; readonly clusterId: string }
   /**
-   * The member has a cluster that knows the asker with another data directory, or knows it no more.
-   * `isLed` says that the cluster has a leader, and so a majority of its present members.
+   * The responder's cluster knows the requester with a different data directory, or no longer knows
+   * it. `isLed` means that the cluster has a leader, and thus a quorum of its current members.
    */
   | { readonly kind: "lost"; readonly reason: string; readonly isLed: boolean }
-  /** The member has another cluster, or waits for another one. */
+  /** The responder belongs to, or is waiting for, a different cluster. */
   | { readonly kind: "other"; readonly reason: string };
 
 export function encodeFoundingQuestion(question: FoundingQuestion): Uint8Array {

@@ -1,6 +1,6 @@
 /**
- * The question of a node that wants to join a cluster, and its answers. They are JSON. Decoding
- * never throws, and returns undefined for anything malformed.
+ * The JSON request and responses for joining a cluster. Decoders never throw and return undefined
+ * for malformed input.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isFeatureLevel, isMemberId, isMemberName, isMemberRecord, MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
@@ -10,25 +10,25 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { checkMeta } from "./peer-frames.ts";
 
 export interface JoinQuestion {
-  /** The configuration is to have this record of the node. */
+  /** The node's record for the configuration. */
   readonly record: MemberRecord;
-  /** Says which kind of state the node wants to replicate, as in Identity. */
+  /** The kind of state that the node wants to replicate, as in Identity. */
   readonly state: "user" | undefined;
-  /** The node may take the place of a member of its name whose disk is gone. */
+  /** Whether the node may replace a member of the same name that has lost its disk. */
   readonly replaces: boolean;
   /**
-   * The incarnations of the members of its name, as the leader has told them. They are the disks
-   * that the node takes the place of.
+   * Incarnations of the members with the same name, as reported by the leader. These are the disks
+   * that the node replaces.
    */
   readonly lost: readonly string[];
-  /** The highest feature level that the node knows. */
+  /** The highest feature level that the node supports. */
   readonly featureLevel: number;
 }
 
 export type JoinAnswer =
   /**
-   * The node is a member since the configuration at `index`. Its log begins with `founding`. `id` is
-   * another one than the node has drawn if an operator had added the member before.
+   * The node is a member as of the configuration at `index`, and its log starts from `founding`.
+   * `id` differs from the one that the node generated if an operator added the member beforehand.
    */
   | {
       readonly kind: "joined";
@@ -37,14 +37,11 @@ export type JoinAnswer =
       readonly index: number;
       readonly founding: SnapshotMeta;
     }
-  /**
-   * The members of the node's name have these incarnations. If it is to take their place, it must
-   * name them.
-   */
+  /** Members with the node's name have these incarnations, which it must list to replace them. */
   | { readonly kind: "lost"; readonly lost: readonly string[] }
-  /** The leader is at this address. */
+  /** Redirect to the leader at this address. */
   | { readonly kind: "ask"; readonly address: string }
-  /** Nothing is decided yet, for example because there is no leader. */
+  /** No decision yet, for example because there is no leader. */
   | { readonly kind: "wait"; readonly reason?: string }
   | { readonly kind: "refused"; readonly reason: string };
 
@@ -62,7 +59,7 @@ export function decodeJoinQuestion(bytes: Uint8Array): JoinQuestion | undefined 
   return { record: known, state, replaces: replaces === true, lost, featureLevel };
 }
 
-/** Reads what a node that is no member yet says of itself. It has no addresses for clients. */
+/** Decodes the record that a non-member sends about itself, which has no client addresses. */
 export function decodeRecord(record: unknown): MemberRecord | undefined {
   if (typeof record !== "object" || record === null) return undefined;
   const { id, name, peerAddress, incarnation, promotable } = record as Readonly<Record<string, unknown>>;
@@ -92,12 +89,12 @@ function isLost(value: unknown): value is readonly string[] {
   return Array.isArray(value) && value.length <= MEMBERS_MAX && value.every(isText);
 }
 
-/** Tells whether the value is a text of 1 to 1,000 characters. */
+/** Returns whether the value is a string of 1 to 1,000 characters. */
 export function isText(value: unknown): value is string {
   return typeof value === "string" && value !== "" && value.length <= TEXT_LENGTH_MAX;
 }
 
-/** Returns the fields of a JSON object. Anything else has none. */
+/** Returns the fields of a JSON object, or none for any other input. */
 export function decodeFields(bytes: Uint8Array): Readonly<Record<string, unknown>> {
   return { ...decodeJson(bytes) };
 }

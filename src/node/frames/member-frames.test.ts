@@ -15,7 +15,7 @@ import {
 const join = (parts: readonly Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(parts));
 const number = fc.integer({ min: 0, max: Number.MAX_SAFE_INTEGER });
 
-test("the frames that compare and repair data are decoded as they were encoded", () => {
+test("data check and repair frames round-trip", () => {
   const hashes = fc.record({ term: number, round: number, revision: number, hash: fc.option(number, { nil: undefined }) });
   fc.assert(fc.property(hashes, (hash) => assert.deepEqual(decodeDataHash(join(encodeDataHash(hash))), { ...hash })));
   fc.assert(fc.property(number, (index) => assert.equal(decodeStateWanted(join(encodeStateWanted(index))), index)));

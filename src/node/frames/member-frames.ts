@@ -1,8 +1,7 @@
 /**
- * Frames with which a member asks the leader to change who takes part, and the leader's refusals;
- * and those with which members compare and repair their data.
- * They are rare, so their content is JSON. Decoding never throws, and returns undefined for anything
- * malformed.
+ * Frames for membership change requests and the leader's rejections, and for comparing and
+ * repairing members' data. They are rare, so the payload is JSON. Decoders never throw and return
+ * undefined for malformed input.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
@@ -18,7 +17,7 @@ export const FRAME_STATE_WANTED = 45;
 
 const CHANGES = ["remove", "promote", "demote", "repair"] as const;
 
-/** `bootId` and `request` name the call at its sender. */
+/** `bootId` and `request` identify the call on the sender. */
 export interface ChangeMemberFrame {
   readonly bootId: number;
   readonly request: number;
@@ -31,12 +30,12 @@ export interface ChangeRefusedFrame {
   readonly reason: string;
 }
 
-/** A member has answered a request to repair it: its data are right. */
+/** A member's response to a repair request, confirming that its data is correct. */
 export type RepairedFrame = Omit<ChangeRefusedFrame, "reason">;
 
 /**
- * All members compare their data as of one revision. The leader of `term` numbers its rounds.
- * `hash` is undefined in the frame with which it begins one.
+ * One round of comparing all members' data at a revision. The leader of `term` numbers its rounds.
+ * `hash` is undefined in the frame that starts a round.
  */
 export interface DataHashFrame {
   readonly term: number;
@@ -45,7 +44,7 @@ export interface DataHashFrame {
   readonly hash: number | undefined;
 }
 
-/** Members compare only hashes that were computed in the same way. */
+/** Only hashes computed with the same algorithm are compared. */
 const HASH_VERSION = 1;
 
 const REASON_LENGTH_MAX = 1_000;
@@ -97,7 +96,7 @@ export function decodeDataHash(frame: Uint8Array): DataHashFrame | undefined {
   return hash === undefined || isCount(hash) ? { term, round, revision, hash } : undefined;
 }
 
-/** Asks the leader for its whole state, after the entry `index` or a later one. */
+/** Requests the leader's full state as of entry `index` or later. */
 export function encodeStateWanted(index: number): readonly Uint8Array[] {
   return encode(FRAME_STATE_WANTED, { index });
 }

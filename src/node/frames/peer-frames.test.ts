@@ -37,7 +37,7 @@ const meta = foundingMeta([
   },
 ]);
 
-test("every frame is decoded as it was encoded", () => {
+test("every frame round-trips", () => {
   fc.assert(
     fc.property(
       number,
@@ -64,13 +64,13 @@ test("every frame is decoded as it was encoded", () => {
       },
     ),
   );
-  // This is a leader's description of its snapshot, as the leader's own disk has it.
+  // Snapshot metadata as stored on the leader's own disk.
   const marked = { ...meta, clockMark: { term: 1, clockMs: 5, now: 7, wallNow: 9, origin: "one start" } };
   const begin = { term: 1, transfer: 2 };
   assert.deepEqual(join(encodeSnapshotBegin({ ...begin, meta: marked })), join(encodeSnapshotBegin({ ...begin, meta })));
 });
 
-test("hostile bytes are decoded to undefined, without an exception", () => {
+test("hostile bytes decode to undefined without throwing", () => {
   const decoders = [decodeForward, decodeForwardAck, decodeSnapshotBegin, decodeSnapshotChunk, decodeSnapshotAck];
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 300 }), (bytes) => {
@@ -89,7 +89,7 @@ test("hostile bytes are decoded to undefined, without an exception", () => {
   );
 });
 
-test("a snapshot's description with a wrong shape is refused", () => {
+test("malformed snapshot metadata is rejected", () => {
   assert.deepEqual(checkMeta(meta), meta);
   const { configuration } = meta;
   for (const wrong of [

@@ -1,7 +1,7 @@
 /**
- * Frames for forwarded batches and snapshots. The others are in cluster-frames.ts. The first byte
- * of a frame is its type. Types 1 to 31 are Raft's messages (transport/message-codec.ts). Decoding
- * never throws, and returns undefined for anything malformed.
+ * Frames for forwarded batches and snapshots. See cluster-frames.ts for the rest. The first byte of
+ * a frame is its type, and types 1 to 31 are Raft messages (transport/message-codec.ts). Decoders
+ * never throw and return undefined for malformed input.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
@@ -15,20 +15,20 @@ export const FRAME_SNAPSHOT_CHUNK = 41;
 export const FRAME_SNAPSHOT_ACK = 42;
 
 /**
- * A batch on its way to the leader of `term`. `ordinal` counts the batches of this origin and boot
- * in this term, from 1. Batches with `isApart` have a count of their own.
+ * A batch forwarded to the leader of `term`. `ordinal` numbers the batches from 1 per origin, boot
+ * and term. Batches with `isApart` are numbered separately.
  */
 export interface ForwardFrame {
   readonly term: number;
   readonly ordinal: number;
   readonly record: Uint8Array;
-  /** The leader proposes it before what is not urgent. */
+  /** The leader proposes urgent batches first. */
   readonly isUrgent: boolean;
-  /** Only urgent batches are counted apart, and only from MEMBERS_LEVEL on. */
+  /** Only urgent batches are numbered separately, and only from MEMBERS_LEVEL on. */
   readonly isApart: boolean;
 }
 
-/** The leader has taken in all batches below `next`, of one of the two counts. */
+/** The leader has accepted all batches below `next` in one of the two sequences. */
 export interface ForwardAckFrame {
   readonly term: number;
   readonly bootId: number;
@@ -38,7 +38,7 @@ export interface ForwardAckFrame {
 
 export interface SnapshotBeginFrame {
   readonly term: number;
-  /** The number that the sender gives to this transfer. */
+  /** The sender's ID for this transfer. */
   readonly transfer: number;
   readonly meta: SnapshotMeta;
 }
@@ -51,9 +51,9 @@ export interface SnapshotChunkFrame {
 
 export interface SnapshotAckFrame {
   readonly transfer: number;
-  /** The bytes that were received without a gap. */
+  /** Number of contiguous bytes received. */
   readonly received: number;
-  /** While "installing", the receiver has everything and writes it to its place. */
+  /** "installing" means that the receiver has everything and is writing it into place. */
   readonly outcome: "receiving" | "installed" | "refused" | "installing";
 }
 
@@ -103,7 +103,7 @@ export function encodeSnapshotBegin(begin: SnapshotBeginFrame): readonly Uint8Ar
   const { frame, view } = header(FRAME_SNAPSHOT_BEGIN, 24);
   view.setFloat64(8, begin.term, true);
   view.setFloat64(16, begin.transfer, true);
-  // A clock mark is useful on one machine alone.
+  // A clock mark is meaningful only on the machine that made it.
   const { clockMark: _, ...meta } = begin.meta;
   return [frame, encodeJson(meta)];
 }
@@ -157,7 +157,7 @@ function decodeMeta(bytes: Uint8Array): SnapshotMeta | undefined {
   return checkMeta(decodeShort(bytes));
 }
 
-/** Checks the description of a snapshot that came from another member. */
+/** Validates snapshot metadata received from a peer. */
 export function checkMeta(value: unknown): SnapshotMeta | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   const meta = value as Record<string, unknown>;

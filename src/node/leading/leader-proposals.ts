@@ -1,7 +1,6 @@
 /**
- * Makes the proposals that a leader makes by itself. When a lease falls due, it proposes an entry
- * that carries the reading of the lease clock. It also keeps history within its limits. Nobody
- * waits for either.
+ * Proposals that a leader makes on its own: an entry carrying the lease clock reading when a lease
+ * is due to expire, and the compactions that enforce history retention. No caller waits for either.
  */
 import { writeBatchHeader } from "../../core/batch.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
@@ -29,8 +28,8 @@ export class LeaderProposals implements TurnPart {
   }
 
   /**
-   * Proposes an empty entry when something falls due on the lease clock, unless an entry is on its
-   * way already that carries the reading.
+   * Proposes an empty entry when something is due on the lease clock, unless an in-flight entry
+   * already carries the reading.
    */
   #proposeDue(raft: Raft): void {
     const { state } = this.#context;
@@ -46,15 +45,15 @@ export class LeaderProposals implements TurnPart {
   }
 
   /**
-   * Compacts history by its age and within the limits that this node's options set. There is one
-   * such entry under way at a time.
+   * Compacts history according to the age and limits in this node's options. At most one such entry
+   * is in flight.
    */
   #proposeUpkeep(raft: Raft): void {
     const { state, identity, bootId } = this.#context;
     if (this.#upkeep.term === raft.term && state.appliedIndex < this.#upkeep.index) return;
     const batch = state.upkeep(raft.leaseClock());
     if (batch === undefined) return;
-    // Sequence 0 says that no call waits for this batch.
+    // Sequence 0 means that no call is waiting for this batch.
     writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });
     const entry = raft.propose(batch.record, "command");
     if (entry !== undefined) this.#upkeep = entry;
@@ -62,7 +61,7 @@ export class LeaderProposals implements TurnPart {
 
   deadline(raft: Raft, now: number): number {
     const { state, phase } = this.#context;
-    // While entries are on their way, another turn will look when they are applied.
+    // Applying the in-flight entries will trigger another check.
     if (phase !== "open" || raft.lastIndex > state.appliedIndex) return Number.POSITIVE_INFINITY;
     const due = Math.min(state.nextDue() ?? Number.POSITIVE_INFINITY, state.upkeepAt);
     return due < Number.POSITIVE_INFINITY ? now + Math.max(1, due - raft.leaseClock()) : due;

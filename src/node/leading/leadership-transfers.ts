@@ -1,12 +1,12 @@
 /**
- * Callers of this node can ask for another leader. The leader judges the request and begins the
- * transfer (thesis 3.10). A member that does not lead sends the request to the leader. It knows
- * that the transfer has worked when it follows another leader. So no important answer can be lost:
- * an answer only says that a transfer has begun, or why none will.
+ * Leadership transfers requested by local callers. The leader validates the request and starts the
+ * transfer (thesis 3.10). A non-leader forwards the request and detects success by following a
+ * different leader, so no essential response can be lost: a response only says that a transfer has
+ * started, or why it will not.
  *
- * A request is for one term. If its frame arrives late, it finds another leader, or the same one in
- * another term, and has no effect. If a transfer has begun and failed, it is not begun again in
- * that term, because all writes wait during a transfer.
+ * A request is valid for one term. A delayed frame finds a different leader or term and has no
+ * effect. A failed transfer is not retried in the same term, because all writes block during a
+ * transfer.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { MemberProgress, Raft } from "../../core/raft/raft.ts";
@@ -23,64 +23,58 @@ import {
 import type { NodeContext } from "../context/node-context.ts";
 import type { PendingCalls, TurnPart } from "../context/node-part.ts";
 
-/** How many requests of this node's callers can be under way. */
+/** Maximum number of pending requests from local callers. */
 const MOVES_MAX = 64;
 /**
- * A member that lacks more entries than this cannot become the leader. The leader would take no
- * writes until the member has them.
+ * Maximum lag, in entries, of a transfer target. The leader accepts no writes until the target has
+ * caught up.
  */
 const LAG_ENTRIES_MAX = 1_000;
-/**
- * How long a transfer may take until it shows here, in election timeouts. Raft gives it up after
- * one.
- */
+/** Election timeouts to wait for a transfer to become visible here. Raft aborts it after one. */
 const SHOWN_WITHIN = 2;
 
 interface Move {
   readonly to: MemberId | undefined;
   readonly timeoutMs: number;
   readonly deadline: number;
-  /** The member that led when this request was first looked at. */
+  /** The leader when this request was first processed. */
   from: MemberId | undefined;
-  /** The term in which the leader was asked last, and when it is asked again in that term. */
+  /** The term in which the leader was last asked, and when to retry within that term. */
   askedTerm: number;
   askAt: number;
   /**
-   * When this member stops waiting for a transfer that the leader has begun. Infinity if none has
-   * begun in `askedTerm`.
+   * When to stop waiting for a transfer that the leader has started. Infinity if none started in
+   * `askedTerm`.
    */
   giveUpAt: number;
   /**
-   * `wasAsked` says that a leader may have begun the transfer, in `askedTerm` or before.
-   * `wasAskedEarlier` says the same of earlier terms alone.
+   * `wasAsked`: a leader may have started the transfer in `askedTerm` or earlier.
+   * `wasAskedEarlier`: the same, for earlier terms only.
    */
   wasAsked: boolean;
   wasAskedEarlier: boolean;
   /**
-   * "yes" once a leader has answered since the call was made. Until then, this member may know only
-   * a leader that was replaced long ago.
+   * "yes" once a leader has responded since the call was made. Until then, the leader known to this
+   * member may have been deposed long ago.
    */
   isCurrent: "no" | "asked" | "yes";
 }
 
-/** Calls `done` after a linearizable read, which fails the call itself if it takes too long. */
+/** Calls `done` after a linearizable read, which itself fails the call on timeout. */
 type CatchUp = (call: CallId, timeoutMs: number, done: () => void) => void;
 
-/** A request, and what the leader has decided. */
+/** A request and the leader's decision. */
 interface Judged {
   readonly wish: MoveLeaderFrame;
   readonly outcome: MoveOutcome;
 }
 
-/** Each node has one. */
+/** One per node. */
 export class LeadershipTransfers implements TurnPart, PendingCalls {
   readonly #context: NodeContext;
   readonly #catchUp: CatchUp;
   readonly #moves = new Map<CallId, Move>();
-  /**
-   * Only used on the leader. It holds the newest request of each member. The request may come
-   * again, and then gets the same answer.
-   */
+  /** Leader only. Each member's latest request, so that a duplicate gets the same response. */
   readonly #judged = new Map<MemberId, Judged>();
 
   constructor(context: NodeContext, catchUp: CatchUp) {
@@ -139,7 +133,7 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
     move.from ??= leader;
     const isAsked = move.askedTerm === raft.term;
     if (isFulfilled(move, leader)) {
-      // Nobody can rely on the new leader before it has committed an entry.
+      // The new leader cannot be relied on until it has committed an entry.
       if (raft.termAt(raft.commitIndex) !== raft.term) return;
       if (move.isCurrent !== "yes" && raft.leaseUntil() <= now) return this.#confirm(call, move, now);
       this.#moves.delete(call);
@@ -163,7 +157,8 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
   #confirm(call: CallId, move: Move, now: number): void {
     if (move.isCurrent === "asked") return;
     move.isCurrent = "asked";
-    // The read ends later than the move, whose error tells whether a transfer may have begun.
+    // The read times out after the transfer request, whose error reports whether a transfer may
+    // have started.
     this.#catchUp(call, Math.max(0, move.deadline - now) + 1, () => {
       move.isCurrent = "yes";
       this.#context.wake();
@@ -184,7 +179,7 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
     );
   }
 
-  /** Another member asks for a new leader, for one of its callers. */
+  /** Handles a transfer request that another member forwarded for one of its callers. */
   onMoveLeader(from: MemberId, frame: Uint8Array, raft: Raft): void {
     const wish = decodeMoveLeader(frame);
     if (wish === undefined || raft.role !== "leader" || wish.term !== raft.term) return;
@@ -192,7 +187,7 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
     const { bootId, term, request } = wish;
     const before = this.#judged.get(from);
     const isSameBoot = before?.wish.term === term && before.wish.bootId === bootId;
-    // This request is older than the newest one. It may be the repetition of one that was refused.
+    // Ignore requests older than the latest, which may be duplicates of a rejected one.
     if (isSameBoot && request < before.wish.request) return;
     const outcome = isSameBoot && request === before.wish.request ? before.outcome : begin(raft, wish.to);
     if (outcome === undefined) return;
@@ -205,7 +200,7 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
     if (answer === undefined || answer.bootId !== this.#context.bootId || from !== raft.leader || answer.term !== raft.term)
       return;
     const move = this.#moves.get(answer.request);
-    // The first answer counts. The others are repetitions.
+    // Only the first response counts. The rest are duplicates.
     if (move === undefined || move.askedTerm !== answer.term || move.giveUpAt !== Number.POSITIVE_INFINITY) return;
     this.#onOutcome(answer.request, move, answer.outcome, now);
   }
@@ -215,7 +210,7 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
     for (const move of this.#moves.values()) {
       at = Math.min(at, move.giveUpAt);
       if (raft.leader === undefined || move.giveUpAt !== Number.POSITIVE_INFINITY) continue;
-      // The transfer has worked. When the new leader commits something, that brings a turn.
+      // After a successful transfer, the new leader's first commit triggers an iteration.
       if (!isFulfilled(move, raft.leader)) at = Math.min(at, move.askedTerm === raft.term ? move.askAt : 0);
     }
     return at;
@@ -236,8 +231,8 @@ function isFulfilled({ to, from }: Move, leader: MemberId): boolean {
 }
 
 /**
- * Begins a transfer on the leader. Returns undefined if nothing can be decided yet, or if another
- * transfer is under way.
+ * Starts a transfer on the leader. Returns undefined if it cannot decide yet or another transfer is
+ * in progress.
  */
 function begin(raft: Raft, to: MemberId | undefined): MoveOutcome | undefined {
   if (!raft.ready || to === raft.id) return undefined;
@@ -247,7 +242,7 @@ function begin(raft: Raft, to: MemberId | undefined): MoveOutcome | undefined {
   const target = voters.filter(({ active }) => active).toSorted((a, b) => b.matchIndex - a.matchIndex)[0];
   if (target === undefined) return voters.length === 0 ? "nobody" : "unreachable";
   if (isLagging(target, raft)) return "lagging";
-  // After an election the leader does not know yet which entries this member has.
+  // Right after an election, the leader does not yet know which entries this member has.
   if (target.matchIndex === 0) return undefined;
   return raft.transferLeadership(target.id) === undefined ? "begun" : undefined;
 }

@@ -1,11 +1,11 @@
 /**
- * Moves leadership to the voter with the highest priority. For example, the members near the
- * application lead, and one far away leads only if it must.
+ * Moves leadership to the voter with the highest priority, so that, for example, members near the
+ * application lead and a distant one leads only if it must.
  *
- * Each follower that has a priority tells it to the leader again and again. It says nothing while it
- * could not lead well: while it closes, its disk is full, or its data are wrong. The leader waits
- * until it has heard so for some time. After each attempt it waits longer, because the other may
- * give leadership back, for example for a slow disk.
+ * Each follower with a priority reports it to the leader periodically, but stays silent while unfit
+ * to lead: when it is closing, its disk is full, or its data has diverged. The leader waits until
+ * the reports have been steady for a while. It backs off after each attempt, because the target may
+ * hand leadership back, for example because of a slow disk.
  */
 import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -15,11 +15,11 @@ import type { TurnPart } from "../context/node-part.ts";
 import { decodePriority, encodePriority } from "../frames/cluster-frames.ts";
 import { hasCaughtUp, isSettled } from "../members/member-changes.ts";
 
-/** All times are in election timeouts. A member tells its priority this often, and it counts twice as long. */
+/** Reporting interval. A report is valid for twice as long. All times are in election timeouts. */
 const TELL_EVERY = 1;
-/** For how long the leader must have heard the priority of a member without a gap. */
+/** How long a member must have reported its priority without interruption. */
 const STEADY = 10;
-/** The pause after an attempt. It doubles from the first value to the second. */
+/** Backoff after an attempt, doubling from the first value up to the second. */
 const PAUSE_MIN = 20;
 const PAUSE_MAX = 1_280;
 
@@ -29,7 +29,7 @@ interface Told {
   readonly at: number;
 }
 
-/** Each node has one. */
+/** One per node. */
 export class Priorities implements TurnPart {
   readonly #context: NodeContext;
   readonly #told = new Map<MemberId, Told>();
@@ -63,7 +63,7 @@ export class Priorities implements TurnPart {
     if (canLead && raft.leader !== undefined) send(raft.leader, "urgent", encodePriority(options.priority));
   }
 
-  /** A follower has told its priority. Each time the leader looks whether that one is to lead. */
+  /** Handles a follower's priority report. Each one makes the leader consider a transfer. */
   onPriority(from: MemberId, frame: Uint8Array, raft: Raft, now: number): void {
     const priority = decodePriority(frame);
     if (priority === undefined || raft.role !== "leader") return;
@@ -90,7 +90,7 @@ export class Priorities implements TurnPart {
       hasCaughtUp(raft, id);
     const [first] = [...this.#told].filter(isFit).toSorted(([, one], [, other]) => other.priority - one.priority);
     if (first === undefined || raft.transferLeadership(first[0]) !== undefined) return;
-    // Everything has gone well for long enough. The next attempt counts as the first.
+    // Reset the backoff after a long enough stable period.
     if (now >= this.#nextAt + PAUSE_MAX * electionTimeoutMs) this.#pause = PAUSE_MIN;
     this.#nextAt = now + this.#pause * electionTimeoutMs;
     this.#pause = Math.min(PAUSE_MAX, 2 * this.#pause);

@@ -1,13 +1,13 @@
 /**
- * A leader whose own disk is slow or full gives leadership away.
+ * Transfers leadership away from a leader whose own disk is slow or full.
  *
- * Entries can be committed without the leader's disk. So a leader with a slow disk would go on,
- * with ever more entries that only the others have. That number is bounded, and at the bound nobody
- * could write. A leader with a full disk refuses writes for which others have space.
+ * Entries can commit without the leader's disk, so a slow leader would keep going while ever more
+ * entries exist only on its followers. Their number is limited, and at the limit all writes would
+ * stall. A leader with a full disk rejects writes that others have space for.
  *
- * It asks the voter with the longest log to lead. If that does not help, it asks again, less and
- * less often, because the other disks may be no better. While the disks of a majority are full it
- * stays, because no leader could do more.
+ * The target is the voter with the longest log. If that does not help, the leader retries with
+ * backoff, because the other disks may be no better. It stays leader while a majority of disks are
+ * full, since no other leader could do more.
  */
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
@@ -15,10 +15,7 @@ import type { TurnPart } from "../context/node-part.ts";
 import type { RaftOutput } from "../consensus/raft-output.ts";
 import type { FullMembers } from "../members/full-members.ts";
 
-/**
- * The pause between two attempts, in election timeouts. It doubles from the first value to the
- * second.
- */
+/** Backoff between attempts in election timeouts, doubling from the first value up to the second. */
 const PAUSE_MIN = 2;
 const PAUSE_MAX = 64;
 
@@ -35,7 +32,7 @@ export class SlowDiskHandover implements TurnPart {
     this.#fullMembers = fullMembers;
   }
 
-  /** Tells whether this disk is full and others have space. */
+  /** Whether this disk is full while others have space. */
   get #isFull(): boolean {
     return this.#context.storage.full && this.#fullMembers.usedBytes === undefined;
   }
@@ -47,17 +44,17 @@ export class SlowDiskHandover implements TurnPart {
   poll(raft: Raft, now: number): void {
     const { options, phase } = this.#context;
     const { electionTimeoutMs } = options;
-    // The sum must be the same as in deadline(), down to rounding. Otherwise the timer would fire
-    // again and again, and find nothing to do.
+    // Must compute exactly the same sum as deadline(), including rounding. Otherwise the timer
+    // would fire repeatedly with nothing to do.
     const isSlow = now >= this.#output.writingSince + electionTimeoutMs;
     if (!isSlow && !this.#isFull) {
-      // The disk was well for long enough. The next trouble counts as the first.
+      // Reset the backoff once the disk has been healthy for long enough.
       if (this.#pause > PAUSE_MIN && now >= this.#nextAt + PAUSE_MAX * electionTimeoutMs) this.#pause = PAUSE_MIN;
       return;
     }
     if (raft.role !== "leader" || phase !== "open" || now < this.#nextAt) return;
     if (raft.transferLeadership(undefined) !== undefined) {
-      this.#nextAt = now + electionTimeoutMs; // Nobody is there who could lead.
+      this.#nextAt = now + electionTimeoutMs; // No other member can take over.
       return;
     }
     this.#nextAt = now + this.#pause * electionTimeoutMs;

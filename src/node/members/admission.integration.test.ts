@@ -1,4 +1,4 @@
-/** Tests whom a member talks to, and what it takes from them, with real links and disks. */
+/** Tests which peers a member talks to and what it accepts from them, with real connections and disks. */
 import { rmSync } from "node:fs";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -12,7 +12,7 @@ import { LocalCluster } from "../test/local-cluster.ts";
 const NAMES = ["n1", "n2", "n3"];
 const SOON = { timeout: 60_000 };
 
-test("a member that hears of a new member only by a snapshot connects to it", SOON, async (t) => {
+test("a member connects to a new member that it learns of only through a snapshot", SOON, async (t) => {
   const cluster = await LocalCluster.create(NAMES, {
     electionTimeoutMs: 1_000,
     snapshotLogBytesMin: 1 << 16,
@@ -22,7 +22,7 @@ test("a member that hears of a new member only by a snapshot connects to it", SO
   await Promise.all((await cluster.openAll()).map((engine) => engine.waitReady()));
   const n1 = cluster.engines.get("n1")!;
   await n1.cluster.moveLeader(n1.memberId);
-  // n1 votes alone for a while, so that it can replace n2 while n3 is away.
+  // Make n1 the sole voter for a while, so that it can replace n2 while n3 is down.
   for (const name of ["n2", "n3"]) {
     await n1.cluster.demote(cluster.engines.get(name)!.memberId);
     await cluster.close(name);
@@ -35,13 +35,13 @@ test("a member that hears of a new member only by a snapshot connects to it", SO
   await n1.cluster.promote(n2.memberId);
   while (raft.termAt(raft.configurationIndex) !== undefined) await n1.put("k", "v".repeat(20_000));
   const n3 = await cluster.open("n3");
-  // This write is made before the snapshot has come, and must not fail for it.
+  // This write precedes the snapshot's arrival and must not fail because of it.
   await n3.put("k", "through n1");
   await n1.cluster.moveLeader(n2.memberId);
   await n3.put("k", "through n2", { timeoutMs: 10_000 });
 });
 
-test("one peer that sends an entry or a snapshot of an unknown feature level stops no member", SOON, async (t) => {
+test("a single peer cannot stop a member by sending an entry or snapshot of an unknown feature level", SOON, async (t) => {
   const cluster = await LocalCluster.create(NAMES);
   t.after(() => cluster.end());
   const logged: string[] = [];

@@ -1,10 +1,10 @@
 /**
- * Decides which members this one talks to, and under which incarnation. An incarnation is the
- * random id of a data directory.
+ * Decides which peers this member talks to, and under which incarnation (the random ID of a data
+ * directory).
  *
- * A refusal never ends a member that has a log. Its log names it with the data directory that it
- * has, so nothing was lost. And anything may answer at the address of a member that is down. An old
- * copy of its disk, for example, remembers the others as they once were.
+ * A rejection never stops a member that has a log. The log lists the member with its current data
+ * directory, so nothing was lost. Besides, anything may respond at the address of a member that is
+ * down, such as an old copy of its disk with an outdated view of the others.
  */
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -19,30 +19,28 @@ import type { TurnPart } from "../context/node-part.ts";
 
 const PROTOCOL_VERSION = 1;
 /**
- * For how long a refusal counts. A member that refuses is dialled again within 5 s, and then
- * refuses again if nothing has changed.
+ * How long a rejection stays valid. A rejecting member is redialed within 5 s and rejects again if
+ * nothing has changed.
  */
 const REFUSAL_MS = 6_000;
-/** Beyond this number, the oldest outsider is forgotten. */
+/** Above this number, the oldest outsider is evicted. */
 const OUTSIDERS_MAX = 64;
 
 export class Admission implements TurnPart {
   readonly #context: NodeContext;
   readonly #foundingReport: FoundingReport;
   readonly #levels: FeatureLevels;
-  /** Keeps the last hello of each member. */
+  /** Each member's latest handshake. */
   readonly #hellos = new Map<MemberId, Hello>();
-  /** The members that say that this one is no member, and when each did so last. */
+  /** Members that deny this one's membership, and when each last did so. */
   readonly #deniedAt = new Map<MemberId, number>();
-  /** The addresses of those who were let in, although the configuration does not name them. */
+  /** Addresses of peers that were admitted despite not being in the configuration. */
   readonly #outsiders = new Map<MemberId, string>();
-  /** The leader for which the peers were chosen last, if there were outsiders then. */
+  /** The leader when the peers were last chosen, if there were outsiders at the time. */
   #leader: MemberId | undefined;
   readonly #onCalled: (name: string) => void;
 
-  /**
-   * `onCalled` is called when a member of a cluster has called this one, which has no cluster yet.
-   */
+  /** `onCalled` is invoked when a member of a cluster dials this node before it has a cluster. */
   constructor(
     context: NodeContext,
     parts: { readonly foundingReport: FoundingReport; readonly levels: FeatureLevels; readonly onCalled: (name: string) => void },
@@ -71,8 +69,8 @@ export class Admission implements TurnPart {
   }
 
   /**
-   * Returns why a member may not talk to this one, or undefined if it may. A member must be in the
-   * configuration, with the incarnation that is recorded there.
+   * Returns the reason for rejecting a peer, or undefined to admit it. A peer must be in the
+   * configuration, with the incarnation recorded there.
    */
   judge(hello: Hello): string | undefined {
     const { identity, raft } = this.#context;
@@ -93,7 +91,7 @@ export class Admission implements TurnPart {
     return this.#levels.judge(hello) ?? this.#noteHello(hello);
   }
 
-  /** Tells a member of another cluster why it is refused. */
+  /** Builds the rejection message for a member of another cluster. */
   #describeOther(clusterId: string): string {
     const { bootstrap, restored, clusterId: own } = this.#context.identity;
     const founded = bootstrap === undefined ? "" : `, founded as ${foundingText(bootstrap)}`;
@@ -105,8 +103,8 @@ export class Admission implements TurnPart {
   }
 
   /**
-   * The configuration does not name the other side. But the log of this member may be old, and the
-   * other one may lead by now. So it is let in, as long as this member has no other leader.
+   * Handles a peer that is not in the configuration. The local log may be stale and the peer may be
+   * the leader by now, so it is admitted as long as this member has no other leader.
    */
   #judgeOutsider(hello: Hello, raft: Raft): string | undefined {
     const { memberId, name, peerAddress } = hello;
@@ -137,14 +135,14 @@ export class Admission implements TurnPart {
     this.boundLease();
   }
 
-  /** Returns where others reach a member, as it has said itself. Undefined if it was not heard. */
+  /** Returns the peer address that a member itself advertised, or undefined if it has not been heard from. */
   placeOf(id: MemberId): string | undefined {
     return id === this.#context.identity.memberId ? this.hello().peerAddress : this.#hellos.get(id)?.peerAddress;
   }
 
   /**
-   * Bounds the leader lease. It may only last as long as every follower stays with its leader, and
-   * each follower has its own setting for that.
+   * Limits the leader lease to the shortest time for which any follower stays with its leader,
+   * which each follower configures separately.
    */
   boundLease(): void {
     const { raft } = this.#context;
@@ -154,7 +152,7 @@ export class Admission implements TurnPart {
     raft?.boundLease(shortest);
   }
 
-  /** The other side has refused this member's hello. */
+  /** Called when a peer has rejected this member's handshake. */
   onRefused(peer: MemberId, reason: string): void {
     const { phase, raft } = this.#context;
     if (phase !== "open") return;
@@ -167,7 +165,7 @@ export class Admission implements TurnPart {
     if (kind === "unknown") this.#onDenied(peer);
   }
 
-  /** Notes that another member knows this one no more. */
+  /** Records that a peer no longer recognizes this member. */
   #onDenied(peer: MemberId): void {
     const { environment, wake } = this.#context;
     this.#deniedAt.set(peer, environment.clock.now());
@@ -175,16 +173,16 @@ export class Admission implements TurnPart {
   }
 
   /**
-   * Tells whether the cluster has removed this member. A majority of the voters must say so,
-   * because anything may answer at the address of a member that is down. The last configuration
-   * that a removed member gets is often the joint one. Then a majority of those that remain is
-   * enough.
+   * Returns whether the cluster has removed this member. A majority of voters must say so, because
+   * anything may respond at the address of a member that is down. The last configuration that a
+   * removed member receives is often the joint one, in which case a majority of the remaining
+   * voters suffices.
    */
   isRemoved(raft: Raft): boolean {
     const { identity, environment } = this.#context;
     if (identity.removedFrom !== undefined) return true;
-    // A node that has just joined may hear of others that do not know it yet. Its own log does not
-    // name it at first either.
+    // A node that has just joined may hear from peers that do not know it yet, and at first its own
+    // log does not list it either.
     if (this.#deniedAt.size === 0 || raft.lastIndex < (identity.joinedIndex ?? 0)) return false;
     const since = environment.clock.now() - REFUSAL_MS;
     const denies = (id: MemberId): boolean => (this.#deniedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= since;
@@ -198,8 +196,8 @@ export class Admission implements TurnPart {
   }
 
   /**
-   * Ends the connections to outsiders as soon as somebody else leads. When they connect again they
-   * are refused, and only by that a member learns that it was removed.
+   * Disconnects outsiders as soon as another member is leader. They are rejected when they
+   * reconnect, which is the only way a member learns that it was removed.
    */
   poll(raft: Raft): void {
     this.#leader = raft.leader;
@@ -212,7 +210,8 @@ export class Admission implements TurnPart {
 
   setPeers(): void {
     const peers = this.#peers();
-    // The level may have risen since a member was let in. Its links end, so that it is judged anew.
+    // The feature level may have risen since a peer was admitted. Drop its connections so that it
+    // goes through admission again.
     const fitting = peers.filter(({ id }) => !this.#hellos.has(id) || this.#levels.judge(this.#hellos.get(id)!) === undefined);
     if (fitting.length < peers.length) this.#context.transport?.setPeers(fitting);
     this.#context.transport?.setPeers(peers);
@@ -221,7 +220,7 @@ export class Admission implements TurnPart {
   #peers(): readonly PeerAddress[] {
     const { raft, identity } = this.#context;
     if (raft === undefined) return [];
-    // A member that was added has no process yet.
+    // A newly added member has no process yet.
     const members = raft.configuration.members.filter(({ incarnation }) => incarnation !== "");
     return [...members.map(({ id, peerAddress }) => ({ id, address: peerAddress })), ...this.#outsidersOf(raft)].filter(
       ({ id, address }) => id !== identity.memberId && address !== "",

@@ -1,18 +1,17 @@
 /**
- * The addresses at which clients reach the members. The configuration in the log holds them, so
- * that every member knows all of them.
+ * Publishes members' client addresses in the replicated configuration, so that every member knows
+ * them all.
  *
- * If the log has other addresses for a member than the member itself, the member tells the leader,
- * again and again until the log agrees. The leader then proposes a configuration in which only
- * these addresses differ. Nothing is acknowledged, and nothing is kept beside the log. If a message
- * is lost, it comes again. If it comes twice, the second one changes nothing.
+ * While the log disagrees with a member's own addresses, the member keeps announcing them to the
+ * leader, which proposes a configuration that differs only in those addresses. There are no
+ * acknowledgments and no state outside the log: lost announcements are repeated, and duplicates are
+ * idempotent.
  *
- *   1. B announces its addresses to the leader A. A appends them. A is lost before they are
- *      committed.
- *   2. C leads, and its log lacks them. B finds its old addresses in the log, and announces the new
+ *   1. B announces its addresses to leader A. A appends them but fails before they commit.
+ *   2. C becomes leader without them. B sees its old addresses in the log and announces the new
  *      ones to C.
  *
- * This never changes who may vote (changeAddresses).
+ * This never changes the set of voters (changeAddresses).
  */
 import type { Configuration, MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -20,20 +19,17 @@ import { areClientAddresses, decodeAnnounce, encodeAnnounce } from "../frames/cl
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
 
-/** Each node has one. */
+/** One per node. */
 export class MemberAddresses implements TurnPart {
   readonly #context: NodeContext;
   /**
-   * The addresses of this member, as its front ends gave them last. While they are undefined, the
-   * recorded ones stay.
+   * This member's addresses, as last reported by its server threads. While undefined, the recorded
+   * ones are kept.
    */
   #own: readonly string[] | undefined;
-  /**
-   * Only used on the leader. It holds what members have announced and the log does not say yet, one
-   * entry for each member.
-   */
+  /** Leader only. Each member's announced addresses that are not yet in the log. */
   readonly #announced = new Map<MemberId, readonly string[]>();
-  /** The last configuration that needed no change. While it is in force there is nothing to do. */
+  /** The last configuration that needed no change. There is nothing to do while it is in effect. */
   #agreed: Configuration | undefined;
   #toldTerm = -1;
   #tellAt = 0;
@@ -42,7 +38,7 @@ export class MemberAddresses implements TurnPart {
     this.#context = context;
   }
 
-  /** Sets the addresses of this member. Ignores invalid ones. */
+  /** Sets this member's addresses. Invalid ones are ignored. */
   announce(addresses: readonly string[]): void {
     if (!areClientAddresses(addresses)) return;
     this.#own = [...addresses];
@@ -50,7 +46,7 @@ export class MemberAddresses implements TurnPart {
     this.#tellAt = 0;
   }
 
-  /** Another member announces its addresses. The link says which member it is. */
+  /** Handles a peer's announcement. The connection identifies the sender. */
   onAnnounce(from: MemberId, frame: Uint8Array, raft: Raft): void {
     const addresses = decodeAnnounce(frame);
     if (addresses === undefined || raft.role !== "leader") return;
@@ -59,7 +55,7 @@ export class MemberAddresses implements TurnPart {
     this.#agreed = undefined;
   }
 
-  /** Tells whether the configuration says what all members have announced. */
+  /** Returns whether the configuration matches all announcements. */
   isIdle(raft: Raft): boolean {
     return raft.configuration === this.#agreed && this.#announced.size === 0;
   }
@@ -77,7 +73,7 @@ export class MemberAddresses implements TurnPart {
     for (const [id, clientAddresses] of this.#announced) {
       const recorded = raft.configuration.members.find((member) => member.id === id);
       if (recorded !== undefined && !isSame(recorded.clientAddresses, clientAddresses)) {
-        // The leader tries again in a later turn, when something was committed or given up.
+        // Retried in a later iteration, once something has been committed or abandoned.
         if (raft.proposeAddresses(id, { clientAddresses }) !== undefined) return;
       }
       this.#announced.delete(id);
@@ -98,7 +94,7 @@ export class MemberAddresses implements TurnPart {
     send(raft.leader, "urgent", encodeAnnounce(this.#own!));
   }
 
-  /** On the leader, whatever it waits for brings a turn by itself. */
+  /** Whatever the leader is waiting for triggers an iteration automatically. */
   deadline(raft: Raft): number {
     if (this.#own === undefined || raft.configuration === this.#agreed || this.#context.phase !== "open")
       return Number.POSITIVE_INFINITY;

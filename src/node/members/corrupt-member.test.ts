@@ -8,7 +8,10 @@ import { DISK_DIRECTORY } from "../../testing/simulated/sim-disk.ts";
 
 const VALUE = "acknowledged";
 
-/** Three members that are down. The write is on the disks of `leader` and `damaged` only, and a bit of it has flipped on the latter. */
+/**
+ * Three stopped members. The write is only on the disks of `leader` and `damaged`, and has a
+ * flipped bit on the latter.
+ */
 async function afterCorruption(ifWiped: "refuse" | "replace", stop: "close" | "crash") {
   const logs: LogRecord[] = [];
   const engine = { electionTimeoutMs: 300, heartbeatMs: 30, ifWiped, log: (record: LogRecord) => void logs.push(record) };
@@ -41,7 +44,7 @@ async function afterCorruption(ifWiped: "refuse" | "replace", stop: "close" | "c
   const { fileSystem } = damaged.disk;
   const path = fileSystem.paths().findLast((each) => segmentNumber(each.slice(DISK_DIRECTORY.length + 1)) !== undefined)!;
   fileSystem.flipBit(path, Buffer.from(fileSystem.contents(path)).lastIndexOf(VALUE), 0);
-  /** Returns the member's files that are in this directory, by name. */
+  /** Returns the member's files in the given directory, by name. */
   const files = (directory = DISK_DIRECTORY): Record<string, string> =>
     Object.fromEntries(
       fileSystem
@@ -93,7 +96,7 @@ test("a corrupt member keeps its files in place until a quorum of the others adm
   assert.equal((await call(damaged, (client) => client.get("key", { consistency: "eventual" })))?.text(), VALUE);
 });
 
-test("a power cut at any step of the replacement loses no file, and the next start finishes it", async () => {
+test("a power failure at any step of the replacement loses no file, and the next start finishes it", async () => {
   for (let operations = 0, wasCut = true; wasCut; operations++) {
     const { cluster, leader, damaged, lagging, until, allReady, files, setAside } = await afterCorruption("replace", "close");
     const before = files();

@@ -1,4 +1,4 @@
-/** Tests what happens if members leave while data are compared. The simulator tests the rest. */
+/** Tests members leaving during a data consistency check. The simulator covers the rest. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
@@ -24,11 +24,11 @@ function apply(kv: KvMachine, build: (batch: CommandBatch) => void): void {
   while (!kv.step(1_000));
 }
 
-test("a member that is alone since a check began keeps no history for it", () => {
+test("a member left alone after a check started retains no history for it", () => {
   const kv = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   const write = (): void =>
     apply(kv, (batch) => {
-      // One piece of the hash has 1,000 keys.
+      // The hash covers 1,000 keys per slice.
       for (let at = 0; at < 1_500; at++) batch.put(encodeText(`key ${at}`), encodeText("value"));
     });
   write();

@@ -1,15 +1,15 @@
 /**
- * Finds members whose data differ from those of the others, and repairs them. All members apply the
- * same log. So their data differ only if a memory or a disk has changed them, or by a bug.
+ * Detects and repairs members whose data has diverged. All members apply the same log, so
+ * divergence can only come from memory or disk corruption, or from a bug.
  *
- *   1. Every ten minutes the leader names its present revision to all members.
- *   2. Each member computes a hash of its data as of that revision, in a tenth of its thread's time.
- *      It tells the hash to all others.
- *   3. Each member compares its hash with the one that a majority of the voters has.
+ *   1. Every ten minutes the leader announces its current revision to all members.
+ *   2. Each member hashes its data at that revision, using a tenth of its thread's time, and
+ *      broadcasts the hash.
+ *   3. Each member compares its hash with the one shared by a majority of voters.
  *
- * A member that differs serves nothing from its data. It goes on voting and keeping the log, which
- * are right. A leader that differs gives leadership away. On request the member asks the leader for
- * its whole state, as a member does that lacks too much of the log.
+ * A diverged member serves nothing from its data, but keeps voting and replicating the log, which
+ * are unaffected. A diverged leader transfers leadership. On request, the member fetches the
+ * leader's full state, like a member that has fallen too far behind the log.
  */
 import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import type { HashReading } from "../../core/kv/reads/hash.ts";
@@ -21,21 +21,21 @@ import type { TurnPart } from "../context/node-part.ts";
 import { decodeDataHash, encodeDataHash, encodeStateWanted, type DataHashFrame } from "../frames/member-frames.ts";
 
 const CHECK_MS = 600_000;
-/** A new leader begins its first round after this part of the interval. */
+/** Fraction of the interval after which a new leader starts its first round. */
 const FIRST_AFTER = 0.1;
-/** One piece takes some tenths of a millisecond. Then nothing is read for nine times as long. */
+/** One slice takes a few tenths of a millisecond and is followed by a pause nine times as long. */
 const HASH_RECORDS = 1_000;
 const PAUSE_FACTOR = 9;
 const PAUSE_MS_MAX = 5;
-/** A check that keeps more history than this from being freed, and more than all data, is given up. */
+/** A check is aborted if the history that it retains exceeds both this and the total data size. */
 const HELD_BYTES_MAX = 256 << 20;
-/** For how long a member asks for the leader's state after the last request to repair it. */
+/** How long a member keeps requesting the leader's state after the last repair request. */
 const ASK_ELECTION_TIMEOUTS = 30;
 
 export interface DataCheckOptions {
   /** Called with the outcome of each comparison. */
   onJudged(isRight: boolean): void;
-  /** Tells whether a state arrives from the leader. */
+  /** Returns whether a snapshot is arriving from the leader. */
   isReceiving(): boolean;
 }
 
@@ -43,20 +43,20 @@ export class DataCheck implements TurnPart {
   readonly #context: NodeContext;
   readonly #options: DataCheckOptions;
   #round: Omit<DataHashFrame, "hash"> = { term: 0, round: 0, revision: 0 };
-  /** The hashes of this round, by member. */
+  /** This round's hashes, by member. */
   readonly #told = new Map<MemberId, number>();
-  /** The other members whose data differ from those of the majority. It is a new list when it changes. */
+  /** Peers whose data diverges from the majority's. Replaced with a new array on every change. */
   wrongMembers: readonly MemberId[] = [];
-  /** This member has not computed its hash of this round yet. */
+  /** Whether this member has yet to compute its hash for this round. */
   #isDue = false;
   #reading: HashReading | undefined;
   #readAt = 0;
-  /** The term in which this member leads, and when it begins its next round. */
+  /** The term in which this member is leader, and when it starts its next round. */
   #ledTerm = 0;
   #checkAt = 0;
-  /** When a member with wrong data asks for the leader's state, or gives leadership away. */
+  /** When a diverged member next requests the leader's state or transfers leadership. */
   #askAt = 0;
-  /** When it stops asking, unless a caller has asked again for the repair. */
+  /** When it stops requesting, unless a caller asks for the repair again. */
   #askUntil = 0;
 
   constructor(context: NodeContext, options: DataCheckOptions) {
@@ -64,14 +64,14 @@ export class DataCheck implements TurnPart {
     this.#options = options;
   }
 
-  /** A state machine of a user has no hash. */
+  /** A custom state machine has no hash. */
   isIdle(raft: Raft): boolean {
     if (this.#context.state.kv === undefined) return true;
     return this.#reading === undefined && (isAlone(raft) || raft.configuration.featureLevel < MEMBERS_LEVEL);
   }
 
   poll(raft: Raft, now: number): void {
-    // The others were removed meanwhile. The reading would keep history from being freed for ever.
+    // All other members have been removed. The hash would otherwise pin history forever.
     if (isAlone(raft)) return this.#stop();
     if (raft.role === "leader") this.#lead(raft, now);
     if (this.#isDue && now >= this.#readAt) this.#read(raft);
@@ -117,14 +117,14 @@ export class DataCheck implements TurnPart {
     if (told === undefined || this.isIdle(raft)) return;
     const { term, round } = this.#round;
     if (told.term > term || (told.term === term && told.round > round)) this.#begin(told);
-    // A member whose state was replaced takes its hash back. It may have restarted since, and not
-    // know the round.
+    // A member whose state was replaced retracts its hash. It may have restarted since and not know
+    // the round.
     if (told.hash === undefined) this.#told.delete(from);
     else if (told.term === this.#round.term && told.round === this.#round.round) this.#told.set(from, told.hash);
     this.#judge(raft);
   }
 
-  /** This member has applied the revision of the round. */
+  /** Returns whether this member has applied the round's revision. */
   #canRead(): boolean {
     return this.#context.state.revision >= this.#round.revision;
   }
@@ -152,14 +152,14 @@ export class DataCheck implements TurnPart {
     } else if (kv.heldBytes > Math.max(HELD_BYTES_MAX, kv.usedBytes)) this.#stop();
   }
 
-  /** This member takes no part in the present round any more. */
+  /** Withdraws this member from the current round. */
   #stop(): void {
     this.#reading?.cancel();
     this.#reading = undefined;
     this.#isDue = false;
   }
 
-  /** A snapshot has replaced the state. What this member has told is not true any more. */
+  /** Called when a snapshot has replaced the state, which invalidates the hash that this member reported. */
   onStateReplaced(raft: Raft): void {
     this.#stop();
     this.#told.delete(raft.id);
@@ -179,7 +179,7 @@ export class DataCheck implements TurnPart {
     if (right !== undefined) {
       if (own !== right && identity.hasWrongData !== true)
         post({ kind: "log", level: "error", message: "the data of this member differ from those of the majority", fields });
-      // A state that is under way is older than the data that are right now.
+      // A snapshot that is still on its way would be older than the data, which is now correct.
       if (own === right && !this.#options.isReceiving()) raft.wantsState = false;
       this.#options.onJudged(own === right);
     } else if (raft.role === "leader" && raft.configuration.members.every(({ id }) => this.#told.has(id)))
@@ -198,21 +198,18 @@ export class DataCheck implements TurnPart {
     if (raft.role === "leader") {
       if (phase === "open") raft.transferLeadership(undefined);
     } else if (raft.wantsState && !this.#options.isReceiving()) {
-      // While a member waits for a state, it applies nothing, and its log grows. So there is an end.
+      // The wait is bounded because the member applies nothing during it, while its log grows.
       if (now >= this.#askUntil) raft.wantsState = false;
       else if (raft.leader !== undefined) send(raft.leader, "urgent", encodeStateWanted(this.#context.state.appliedIndex));
     }
   }
 
-  /**
-   * Begins to fetch the leader's state if the data of this member are wrong. Returns true if they are
-   * right.
-   */
+  /** Starts fetching the leader's state if this member has diverged. Returns true if its data is correct. */
   repair(raft: Raft): boolean {
     const { identity, environment, options, wake } = this.#context;
     if (identity.hasWrongData !== true) return true;
     this.#askUntil = environment.clock.now() + ASK_ELECTION_TIMEOUTS * options.electionTimeoutMs;
-    // A leader first gives leadership away. The request comes again.
+    // A leader must transfer leadership first. The request will be repeated.
     if (raft.role !== "leader" && !raft.wantsState) {
       raft.wantsState = true;
       this.#askAt = 0;

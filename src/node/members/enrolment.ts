@@ -1,6 +1,6 @@
 /**
- * Makes a member of a node that has no log yet. The node founds a cluster with others
- * (founding.ts), or joins one (joining.ts). If its disk was lost, it does both until one succeeds.
+ * Turns a node without a log into a member, by bootstrapping a cluster with others (founding.ts) or
+ * joining one (joining.ts). A node that lost its disk tries both until one succeeds.
  */
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
@@ -20,15 +20,15 @@ export interface EnrolmentParts {
   readonly report: FoundingReport;
   readonly links: LinkProblems;
   readonly lostDisks: LostDisks;
-  /** Why the data directory could not be recovered, if this node replaces its member. */
+  /** Why the data directory could not be recovered, if this node is replacing its member. */
   readonly corruption: Corruption | undefined;
-  /** Is called when a step of the founding is on the disk. */
+  /** Called when a bootstrap step has been persisted. */
   onSaved(identity: Identity): void;
-  /** Is called once, when the node is a member and has its log. */
+  /** Called once, when the node is a member and has its log. */
   onActive(identity: Identity, log: RecoveredLog): void;
 }
 
-/** Each node has one. */
+/** One per node. */
 export class Enrolment implements NodePart {
   readonly #context: NodeContext;
   readonly #parts: EnrolmentParts;
@@ -52,12 +52,12 @@ export class Enrolment implements NodePart {
     this.#parts.report.end();
   }
 
-  /** A member of a cluster has called this node, which has no cluster yet. */
+  /** Called when a member of a cluster dials this node before it has a cluster. */
   onCalled(name: string): void {
     this.#founding?.onCalled(name);
   }
 
-  /** Answers a node that waits for its founding. Returns undefined for any other question. */
+  /** Responds to a node that is waiting to bootstrap. Returns undefined for any other request. */
   answer(question: Uint8Array): Uint8Array | undefined {
     const asked = decodeFoundingQuestion(question);
     if (asked === undefined) return undefined;
@@ -65,8 +65,8 @@ export class Enrolment implements NodePart {
   }
 
   /**
-   * This member has just founded a cluster of itself. That is seldom intended if it listens for
-   * others and was given no founding list.
+   * Reports that this member has bootstrapped a single-node cluster. That is rarely intended if it
+   * listens for peers but was given no bootstrap list.
    */
   reportAlone(): void {
     if (this.#context.options.peer === undefined || this.#context.options.bootstrap !== undefined)
@@ -101,8 +101,8 @@ export class Enrolment implements NodePart {
         );
       },
       save: async (identity) => {
-        // An active member must have a log, so the log comes first. An active member without one
-        // has lost it.
+        // Create the log first, because an active member without a log is treated as having lost
+        // it.
         if (identity.phase === "active") founded = await foundLog(this.#context.storage, identity);
         await this.#context.storage.saveIdentity(encodeIdentity(identity));
         this.#parts.onSaved(identity);
@@ -123,7 +123,7 @@ export class Enrolment implements NodePart {
     this.#parts.report.begin(() => this.#founding?.waitsFor() ?? "");
   }
 
-  /** The other members have a cluster that knows this one with another data directory. */
+  /** Called when the other members' cluster knows this one with a different data directory. */
   #onLostDisk(reason: string): void {
     const { incarnation, restored } = this.#context.identity;
     if (this.#context.options.replacesLostDisk && restored === undefined) return this.#rejoin();
@@ -141,9 +141,8 @@ export class Enrolment implements NodePart {
   }
 
   /**
-   * The disk of this member was lost. It takes its own place as a new member (joining.ts). Meanwhile
-   * it still takes part in a founding. So if the disks of all others are lost too, a new cluster
-   * begins.
+   * Replaces this member, whose disk was lost, by joining as a new one (joining.ts). It keeps
+   * taking part in bootstrap meanwhile, so a new cluster forms if all other disks are lost too.
    */
   #rejoin(): void {
     if (this.#context.phase !== "open" || this.#joiner !== undefined) return;
@@ -168,8 +167,8 @@ export class Enrolment implements NodePart {
       this.#context.post({ kind: "log", level: "error", message, fields });
     }
     this.#joiner = new Joiner(this.#context, ({ clusterId, id, index, founding }) => {
-      // What is written may make this member active in a new cluster. If it does not, others refuse
-      // this member again, and it joins again.
+      // The pending write may activate this member in a new cluster. If not, the others reject it
+      // again and it rejoins.
       if (this.#founding?.isSaving === true) {
         this.#joiner = undefined;
         return;
@@ -186,7 +185,7 @@ export class Enrolment implements NodePart {
         founding,
         phase: "active",
       };
-      // An active member must have a log, so the log comes first.
+      // An active member must have a log, so create the log first.
       const begin = async (): Promise<void> => {
         if (corruption !== undefined) await this.#setAside();
         const log = await foundLog(this.#context.storage, identity);

@@ -1,16 +1,16 @@
 /**
- * Raises the feature level of the cluster (core/levels.ts) when an upgrade is finished, and keeps
- * out members that do not know it.
+ * Raises the cluster's feature level (core/levels.ts) when an upgrade finishes, and rejects members
+ * that do not support it.
  *
- * Each member says in its hello which level it knows. The leader proposes a level that all members
- * know: when somebody asks for it, or by itself when all have known it for long enough. Two things
- * can go wrong, and both end with a member that does not start or stops, and never with one that
+ * Each member reports its supported level in the handshake. The leader proposes a level that all
+ * members support, either on request or automatically once all have supported it for long enough.
+ * Two races are possible. Both end with a member that stops or fails to start, never with one that
  * applies the log differently:
  *
- *   1. A is started again with the older version, just when the leader B proposes the new level. B
- *      refuses the hello of A.
- *   2. C has let A in before it heard of the new level, and C leads then. C sends A an entry that is
- *      too new. A drops it. When the level is committed, B and C end their links to A, and refuse it.
+ *   1. A restarts with the older version just as leader B proposes the new level. B rejects A's
+ *      handshake.
+ *   2. C admits A before learning of the new level, then becomes leader and sends A an entry that
+ *      is too new. A drops it. Once the level commits, B and C disconnect A and reject it.
  */
 import { FEATURE_LEVEL, featureLevelOf, MEMBERS_LEVEL } from "../../core/levels.ts";
 import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
@@ -25,28 +25,31 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import { isActive } from "./member-changes.ts";
 
-/** The reason of a refusal begins with this word. */
+/** Prefix of the rejection reason. */
 const REFUSAL = "level: ";
-/** For how long a refusal counts. A member that refuses is dialled again within 5 s. */
+/** How long a rejection stays valid. A rejecting member is redialed within 5 s. */
 const REFUSAL_MS = 6_000;
 
-/** Returns why a program that knows only `known` cannot take part in a cluster of level `wanted`. */
+/**
+ * Explains why a version that supports only level `known` cannot take part in a cluster at level
+ * `wanted`.
+ */
 export function tooOld(wanted: number, known: number): string {
   const { since } = featureLevelOf(wanted);
   return `the cluster has feature level ${wanted}, which needs d-engine ${since} or later; this program knows only level ${known}`;
 }
 
-/** Returns the highest level of the entries in a message. */
+/** Returns the highest feature level among a message's entries. */
 export function levelOfEntries(message: Message): number {
   return message.kind === "AppendEntries" ? (message.entries.at(-1)?.featureLevel ?? 1) : 1;
 }
 
-/** Each node has one. */
+/** One per node. */
 export class FeatureLevels implements TurnPart {
   readonly #context: NodeContext;
-  /** The level that each member has said last, and since when it has said the same. */
+  /** Each member's last reported level, and since when it has been unchanged. */
   readonly #known = new Map<MemberId, { readonly level: number; readonly since: number }>();
-  /** The members that refuse this one because it does not know the level, and when each did last. */
+  /** Members that reject this one for not supporting the level, and when each last did so. */
   readonly #refusedAt = new Map<MemberId, number>();
   readonly #openedAt: number;
 
@@ -55,14 +58,14 @@ export class FeatureLevels implements TurnPart {
     this.#openedAt = context.environment.clock.now();
   }
 
-  /** Returns why a member may not talk to this one, or undefined if it knows the level. */
+  /** Returns the reason for rejecting a peer, or undefined if it supports the level. */
   judge({ featureLevel }: Hello): string | undefined {
     const wanted = this.#context.raft?.configuration.featureLevel ?? 1;
     if (featureLevel >= wanted) return undefined;
     return `${REFUSAL}${tooOld(wanted, featureLevel)}`;
   }
 
-  /** Notes what a member has said in a hello that was accepted. */
+  /** Records the level from an accepted handshake. */
   onHello({ memberId, featureLevel: level }: Hello): void {
     this.#refusedAt.delete(memberId);
     if (this.#known.get(memberId)?.level !== level)
@@ -70,8 +73,8 @@ export class FeatureLevels implements TurnPart {
   }
 
   /**
-   * Another member refuses this one. A single refusal proves little, because the log of that member
-   * may have a level that was never committed. So this member stops when a majority refuses it.
+   * Handles a peer's rejection. A single one proves little, because that peer's log may contain a
+   * level that was never committed, so this member stops only when a majority rejects it.
    */
   onRefused(peer: MemberId, reason: string): void {
     const { raft, environment, fail } = this.#context;
@@ -84,7 +87,10 @@ export class FeatureLevels implements TurnPart {
     fail(new EngineError("INCOMPATIBLE", `a majority of the members refuses this one: ${reason.slice(REFUSAL.length)}`, details));
   }
 
-  /** Tells whether what a peer sends at this level must be dropped. One peer's word stops nobody. */
+  /**
+   * Returns whether a peer's data at this level must be dropped. A single peer can never stop this
+   * member.
+   */
   isTooNew(peer: MemberId, found: number): boolean {
     if (found <= FEATURE_LEVEL) return false;
     const { message: reason } = newerFeatureLevel(`what member ${peer} sends`, { found });
@@ -94,14 +100,12 @@ export class FeatureLevels implements TurnPart {
     return true;
   }
 
-  /**
-   * Returns the highest level that all of these members know. One that was not heard knows only 1.
-   */
+  /** Returns the highest level that all of these members support, assuming 1 for any not heard from. */
   common(members: readonly { readonly id: MemberId }[]): number {
     return Math.min(...members.map(({ id }) => this.#levelOf(id)));
   }
 
-  /** Returns the name of the member if it may be too old to understand requests for changes. */
+  /** Returns the member's name if it may be too old to understand change requests. */
   nameOfOlder({ configuration }: Raft, id: MemberId | undefined): string | undefined {
     if (id === undefined || Math.max(configuration.featureLevel, this.#levelOf(id)) >= MEMBERS_LEVEL) return undefined;
     return configuration.members.find((member) => member.id === id)?.name;
@@ -116,8 +120,8 @@ export class FeatureLevels implements TurnPart {
   }
 
   /**
-   * Proposes a level on the leader. Returns why it is refused. Returns undefined if it is under way,
-   * or must wait.
+   * Proposes a level on the leader. Returns the reason if it is rejected, or undefined if it is in
+   * flight or must wait.
    */
   propose(raft: Raft, level: number): string | undefined {
     const members = processesOf(raft);
@@ -137,19 +141,19 @@ export class FeatureLevels implements TurnPart {
     return raft.role !== "leader" || raft.configuration.featureLevel >= FEATURE_LEVEL;
   }
 
-  /** Raises the level by itself when all members have known a higher one for long enough. */
+  /** Raises the level automatically once all members have supported a higher one for long enough. */
   poll(raft: Raft, now: number): void {
     if (this.isIdle(raft) || now < this.#dueAt(raft)) return;
     this.propose(raft, this.common(processesOf(raft)));
   }
 
-  /** When the wait is over, the heartbeats bring turns enough. */
+  /** Once the wait is over, heartbeats trigger enough iterations. */
   deadline(raft: Raft, now: number): number {
     const dueAt = this.#dueAt(raft);
     return dueAt > now ? dueAt : Number.POSITIVE_INFINITY;
   }
 
-  /** Returns when the level rises by itself, or Infinity while a member does not know a higher one. */
+  /** Returns when the level will be raised automatically, or Infinity while any member lacks a higher one. */
   #dueAt(raft: Raft): number {
     const members = processesOf(raft);
     if (this.common(members) <= raft.configuration.featureLevel) return Number.POSITIVE_INFINITY;
@@ -159,8 +163,8 @@ export class FeatureLevels implements TurnPart {
 }
 
 /**
- * Returns the members without those that were added and that no process has been yet. Such a process
- * says what it knows when it joins.
+ * Returns the members, excluding those that were added but never started. Those report their level
+ * when they join.
  */
 function processesOf({ configuration }: Raft): readonly MemberRecord[] {
   return configuration.members.filter(({ incarnation }) => incarnation !== "");

@@ -1,7 +1,7 @@
 /**
- * Tells the application's log what a member waits for while its cluster is not founded yet. Every
- * few seconds it names the missing members. It also reports, once for each, members that have or
- * want another cluster. It decides nothing.
+ * Logs what a member is waiting for until its cluster is bootstrapped. It lists the missing members
+ * every few seconds, and warns once about each member that has or expects a different cluster. It
+ * only reports and decides nothing.
  */
 import type { Timer } from "../../host/clock.ts";
 import type { NodeContext } from "../context/node-context.ts";
@@ -11,7 +11,7 @@ const TELL_MS = 5_000;
 const WHY_ALL =
   "unlike in etcd, a majority is not enough: the cluster first records the data directory of every initial member, so that " +
   "one that loses its disk can never vote as if it were new. To start without a member, leave it out of the list and add it later";
-/** The most reports of other lists. More are not written. */
+/** Maximum number of warnings about mismatched lists. */
 const TOLD_MAX = 2 * FOUNDING_LIST_MAX;
 
 export class FoundingReport {
@@ -25,7 +25,7 @@ export class FoundingReport {
     this.#log = (level, message, fields) => context.post({ kind: "log", level, message, fields });
   }
 
-  /** The cluster is not founded yet. `waitsFor` says for people what this member waits for. */
+  /** Starts reporting. `waitsFor` describes what this member is waiting for. */
   begin(waitsFor: () => string): void {
     const next = (): void => {
       this.#timer = this.#context.environment.clock.setTimer(TELL_MS, () => {
@@ -36,7 +36,7 @@ export class FoundingReport {
     next();
   }
 
-  /** The cluster is founded, or the node ends. */
+  /** Stops reporting, because the cluster is bootstrapped or the node is stopping. */
   end(): void {
     this.#timer?.cancel();
     this.#timer = undefined;
@@ -48,7 +48,7 @@ export class FoundingReport {
     this.#context.wake();
   }
 
-  /** The cluster is founded by this member and the others of its list, if there are any. */
+  /** Reports that this member and the rest of its list, if any, have bootstrapped the cluster. */
   onFounded(): void {
     const { name, clusterId: cluster, bootstrap, restored } = this.#context.identity;
     const content = restored === undefined ? "it is empty" : "it has the data of a backup";
@@ -56,7 +56,7 @@ export class FoundingReport {
     this.#log("info", `a new cluster was founded: ${content}`, { name, cluster, members });
   }
 
-  /** Another member has another cluster than this one, or waits for another one. */
+  /** Reports a peer that belongs to, or is waiting for, a different cluster. */
   onOtherCluster(name: string, reason: string, error?: string): void {
     const isFounded = this.#context.raft !== undefined;
     const message = isFounded
@@ -65,7 +65,7 @@ export class FoundingReport {
     this.#warnOnce(message, name, reason, error);
   }
 
-  /** Another member has a cluster that knows this one with another data directory. */
+  /** Reports a peer whose cluster knows this member with a different data directory. */
   onLost(name: string, reason: string): void {
     this.#warnOnce("another member refuses this one, and knows it with another data directory", name, reason);
   }

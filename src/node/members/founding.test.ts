@@ -1,7 +1,4 @@
-/**
- * Members ask each other when they found a cluster. These tests check the cases in which the order
- * of questions and answers matters.
- */
+/** Tests the bootstrap protocol in cases where the order of requests and responses matters. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Identity } from "../context/node-context.ts";
@@ -24,10 +21,10 @@ interface Asked {
   readonly answer: (answer: FoundingAnswer | undefined) => void;
 }
 
-/** The founding of one member. The test decides when its disk and the others answer. */
+/** One member's bootstrap. The test controls when its disk and its peers respond. */
 class Member {
   identity: Identity;
-  /** The questions that nobody has answered yet. */
+  /** Requests that are awaiting a response. */
   asked: Asked[] = [];
   readonly reports: string[] = [];
   isActive = false;
@@ -73,20 +70,20 @@ class Member {
     });
   }
 
-  /** Answers the question that is under way to a member. */
+  /** Responds to the pending request to a member. */
   hear(from: string, answer: FoundingAnswer | undefined): void {
     const at = this.asked.findIndex(({ to }) => to === from);
     const [asked] = this.asked.splice(at, 1);
     asked!.answer(answer);
   }
 
-  /** The disk completes everything that it was asked to do. */
+  /** Completes all pending disk operations. */
   async sync(): Promise<void> {
     for (const synced of this.#synced.splice(0)) synced();
     await new Promise((resolve) => setImmediate(resolve));
   }
 
-  /** Lets the pause between two questions pass. */
+  /** Lets the retry interval elapse. */
   tick(): void {
     for (const run of this.#timers.splice(0)) run();
   }
@@ -96,7 +93,7 @@ const identityOf = (name: string): Identity => newIdentity({ name, bootstrap }, 
 const openAll = (): [Member, Member, Member] =>
   ["a", "b", "c"].map((name) => new Member(identityOf(name))) as [Member, Member, Member];
 
-/** Carries questions and answers, and syncs the disks, until all members are active. */
+/** Delivers requests and responses and syncs the disks until all members are active. */
 async function settle(...members: readonly Member[]): Promise<void> {
   for (let round = 0; round < 20 && !members.every(({ isActive }) => isActive); round++) {
     for (const member of members) {
@@ -121,14 +118,14 @@ const proposalOf = (founder: Member): FoundingAnswer & { readonly kind: "propose
   return { kind: "propose", clusterId, founding: founding! };
 };
 
-/** Lets the founder propose a cluster with the present disks of the others. */
+/** Has the bootstrap coordinator propose a cluster with the others' current disks. */
 async function propose(founder: Member, ...others: readonly Member[]): Promise<FoundingAnswer & { readonly kind: "propose" }> {
   for (const other of others) founder.founding.answer(other.asked.find(({ to }) => to === "a")!.question);
   await founder.sync();
   return proposalOf(founder);
 }
 
-test("the founder draws the cluster's id, and the others take it over, each time another one", async () => {
+test("the coordinator generates a fresh cluster ID each time, and the others adopt it", async () => {
   const ids = new Set<string>();
   for (let time = 0; time < 2; time++) {
     const members = openAll();
@@ -145,7 +142,7 @@ test("the founder draws the cluster's id, and the others take it over, each time
   assert.equal(ids.size, 8, "no id is used again");
 });
 
-test("a member asks an address again only after its last question there has ended", () => {
+test("a member has at most one request in flight per address", () => {
   const [, b] = openAll();
   for (let i = 0; i < 5; i++) {
     b.tick();
@@ -159,7 +156,7 @@ test("a member asks an address again only after its last question there has ende
   assert.equal(b.asked.filter(({ to }) => to === "a").length, 1, "there was news, so it asks at once");
 });
 
-test("the founder draws another id for another disk, and what was said of the first cluster counts no more", async () => {
+test("the coordinator generates a new ID when a disk changes, voiding acknowledgments of the first cluster", async () => {
   const [a, b, c] = openAll();
   const first = await propose(a, b, c);
   b.hear("a", first);
@@ -185,14 +182,14 @@ test("the founder draws another id for another disk, and what was said of the fi
   assert.equal(b.isActive, true);
 });
 
-test("a founder that comes back goes on with the founding that is on its disk", async () => {
+test("a restarted coordinator resumes the bootstrap recorded on its disk", async () => {
   const [a, b, c] = openAll();
   const first = await propose(a, b, c);
   const opened = new Member(a.identity);
   assert.deepEqual(await propose(opened, b, c), first);
 });
 
-test("only the founder's proposals count, and only those that name this disk", async () => {
+test("only the coordinator's proposals count, and only those that name this disk", async () => {
   const [a, b, c] = openAll();
   const proposal = await propose(a, b, c);
   b.hear("c", proposal);
@@ -204,7 +201,7 @@ test("only the founder's proposals count, and only those that name this disk", a
   assert.equal(wiped.identity.founding, undefined);
 });
 
-test("a member that is becoming active does not ask, because a question says that it is not active", async () => {
+test("a member that is becoming active sends no requests, because a request implies that it is inactive", async () => {
   const [a, b, c] = openAll();
   const proposal = await propose(a, b, c);
   b.hear("a", proposal);
@@ -217,7 +214,7 @@ test("a member that is becoming active does not ask, because a question says tha
   assert.equal(b.isActive, true);
 });
 
-test("only a majority that refuses a member at the same time shows that its disk was lost", () => {
+test("only simultaneous rejection by a majority proves that a member's disk was lost", () => {
   const [, b] = openAll();
   const refusal: FoundingAnswer = { kind: "lost", reason: "it is lost", isLed: false };
   b.hear("a", refusal);
@@ -230,7 +227,7 @@ test("only a majority that refuses a member at the same time shows that its disk
   assert.equal(b.lost, "it is lost");
 });
 
-test("one refusal is enough if the cluster goes on having a leader", () => {
+test("one rejection is enough if the cluster continues to have a leader", () => {
   const [, b] = openAll();
   const hearAt = (now: number, answer: FoundingAnswer | undefined): void => {
     b.now = now;
@@ -248,7 +245,7 @@ test("one refusal is enough if the cluster goes on having a leader", () => {
   assert.equal(b.lost, "it is lost");
 });
 
-test("members with another list, another state machine or another backup refuse each other, and say what they wait for", () => {
+test("members with a different list, state machine or backup reject each other and report what they are waiting for", () => {
   const [a] = openAll();
   const restored = { digest: "0123456789abcdef 7", index: 9, clockMs: 5, featureLevel: 1 };
   const others: readonly (readonly [Identity, string])[] = [

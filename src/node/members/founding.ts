@@ -1,38 +1,38 @@
 /**
- * How a cluster of several members begins.
+ * The bootstrap protocol for a multi-member cluster.
  *
- * A founding list in the settings only has addresses to ask. The cluster gets its id when it is
- * founded, and its members draw theirs with their data directories. So a list can found a cluster
- * again after all disks were lost, and nobody takes the new cluster for the old one.
+ * The configured bootstrap list only supplies addresses to contact. The cluster ID is generated at
+ * bootstrap, and member IDs with their data directories, so the same list can bootstrap again after
+ * all disks are lost without the new cluster being mistaken for the old one.
  *
- * At first nothing is recorded that could tell a member from one whose disk was wiped in between.
- * So nobody votes before the founding configuration is on the disks of all members. It names the
- * data directory of each.
+ * Initially nothing on record distinguishes a member from one whose disk was wiped in the meantime.
+ * No member therefore votes until all have persisted the initial configuration, which identifies
+ * each one's data directory.
  *
- *   1. Each member asks all others, again and again, and says who it is. The founder is the first
- *      of the sorted founding list.
- *   2. When all have asked the founder, it draws the id of the cluster. It puts the id and the
- *      configuration on its disk. From then on its answers propose them.
- *   3. Each member puts them on its own disk, and says so when it asks next. If a member comes with
- *      another data directory meanwhile, the founder begins again, with a new id.
- *   4. When all have said so, the founder records that the cluster is active. Any active member
- *      answers those who still wait that this id is in force.
+ *   1. Each member repeatedly polls all others and identifies itself. The coordinator is the first
+ *      in the sorted bootstrap list.
+ *   2. Once all have contacted the coordinator, it generates the cluster ID, persists it with the
+ *      configuration, and proposes both in its responses from then on.
+ *   3. Each member persists them and says so in its next request. If a member shows up with a
+ *      different data directory in the meantime, the coordinator restarts with a new ID.
+ *   4. Once all have confirmed, the coordinator records that the cluster is active. Any active
+ *      member tells those still waiting that this ID is in effect.
  *
- * All members must be up once, at this point, and never again. A founder that is wiped later finds
- * members that have a cluster, and they refuse it.
+ * This is the only time that all members must be up. A coordinator that is wiped later finds
+ * members that already have a cluster, and they reject it.
  *
- * If a member is wiped before the end, it begins anew with the others. That is true of the founder
- * too. Two foundings can never both come into force. Take a founder A1 that has proposed X1, and was
- * wiped. It is A2 now, and proposes X2. A1 is gone with its disk, and never answers again:
+ * A member that is wiped before the end, including the coordinator, starts over with the others.
+ * Two bootstraps can never both take effect. Suppose that coordinator A1 proposed X1, was wiped,
+ * and now proposes X2 as A2. A1 is gone with its disk and never responds again:
  *
- *  * X2 comes into force when all disks that it names hold it. An active member takes no proposal. So
- *    none of these disks is active by X1.
- *  * None of them goes back to X1. A member asks an address again only after its last question there
- *    has ended, so it has heard the last word of A1 before the first one of A2. Others may still say
- *    that X1 is in force. But that is no word for a member that holds X2.
+ *   * X2 takes effect once all the disks that it lists hold it. An active member accepts no
+ *     proposal, so none of these disks is active under X1.
+ *   * None of them reverts to X1. A member has at most one request outstanding per address, so it
+ *     receives A1's last response before A2's first. Others may still claim that X1 is in effect,
+ *     but a member that holds X2 ignores that.
  *
- * A cluster that begins with a backup is founded in the same way. Its members have restored the
- * same backup, and their questions tell which one it was.
+ * A cluster restored from a backup bootstraps the same way. Its members have all restored the same
+ * backup, which their requests identify.
  */
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import type { MemberRecord } from "../../core/raft/configuration.ts";
@@ -57,39 +57,42 @@ export interface FoundingOptions {
   readonly random: Random;
   readonly electionTimeoutMs: number;
   readonly bootstrapToken?: string | undefined;
-  /** Asks another member. `onAnswer` is called once. Without an answer, `problem` says why. */
+  /**
+   * Sends a request to another member. `onAnswer` is called once, with `problem` explaining a
+   * missing response.
+   */
   ask(
     other: { readonly name: string; readonly address: string },
     question: Uint8Array,
     onAnswer: (answer: Uint8Array | undefined, problem: string) => void,
   ): void;
-  /** Saves the identity. Resolves when it is on disk. */
+  /** Saves the identity. Resolves once it is durable. */
   save(identity: Identity): Promise<void>;
   onActive(identity: Identity): void;
-  /** Another member has another cluster, or waits for another one. */
+  /** A peer belongs to, or is waiting for, a different cluster. */
   onOther(name: string, reason: string): void;
-  /** Another member has a cluster that knows this one with another data directory. */
+  /** A peer's cluster knows this member with a different data directory. */
   onRefused(name: string, reason: string): void;
-  /** There is a cluster of this list, and it refuses this member. */
+  /** A cluster already exists for this list, and it rejects this member. */
   onLost(reason: string): void;
   /** The identity could not be saved. */
   onFailed(error: EngineError): void;
 }
 
-/** The pause between two questions to the same member grows until there is news. */
+/** Polling of a member backs off between these delays until something changes. */
 const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 1_000;
 /**
- * For how many election timeouts another member must say that its cluster has a leader. A leader
- * that has lost its majority, for example together with the disk of this member, steps down after
- * one. Its followers wait for it for up to two more.
+ * Election timeouts for which a peer must keep reporting that its cluster has a leader. A leader
+ * that has lost quorum, for example through the loss of this member's disk, steps down after one,
+ * and its followers wait for it for up to two more.
  */
 const LED_TIMEOUTS = 4;
 const OTHER_TOKEN = "another bootstrapToken";
 
 /**
- * Returns what a new log begins with: the configuration, and the backup if there is one. A cluster
- * begins at the feature level of its backup, or at the highest that all members know.
+ * Returns the base of a new log: the configuration and the backup, if any. A cluster starts at its
+ * backup's feature level, or else at the highest that all members support.
  */
 export function foundingMeta(
   members: readonly MemberRecord[],
@@ -117,12 +120,12 @@ function fingerprint(meta: SnapshotMeta): string {
   return `${lastIncludedIndex} ${clockMs} ${configuration.featureLevel} ${configuration.members.map(({ id, incarnation }) => `${id}:${incarnation}`).join(" ")}`;
 }
 
-/** Tells whether two foundings name the same disks and begin with the same backup. */
+/** Returns whether two bootstraps list the same disks and start from the same backup. */
 export function isSameFounding(one: SnapshotMeta, other: SnapshotMeta): boolean {
   return fingerprint(one) === fingerprint(other);
 }
 
-/** Says for people which cluster a member waits for. */
+/** Describes the cluster that a member is waiting for. */
 function describe({ bootstrap, state, restored }: Identity): string {
   const [digest = "", raisedBy] = restored?.digest.split(" ") ?? [];
   const backup = `, with the data of the backup ${digest.slice(0, 16)}${raisedBy === "0" ? "" : ` and a revision raised by ${raisedBy}`}`;
@@ -130,22 +133,19 @@ function describe({ bootstrap, state, restored }: Identity): string {
   return `a cluster founded as ${foundingText(bootstrap!)}${content}`;
 }
 
-/** Another member of the founding list. */
+/** Another member of the bootstrap list. */
 interface Other {
   readonly name: string;
   readonly address: string;
-  /** Keeps the member's last question, in which it has described itself. */
+  /** The member's last request, in which it described itself. */
   said: FoundingQuestion | undefined;
-  /**
-   * Keeps the kind of the member's last answer. It is undefined if it gave none, and `problem`
-   * says why.
-   */
+  /** The kind of the member's last response. Undefined if there was none, and `problem` says why. */
   answered: FoundingAnswer["kind"] | undefined;
-  /** Since when it has said each time that it has a cluster with a leader. */
+  /** Since when it has continuously reported a cluster with a leader. */
   ledSince: number | undefined;
   problem: string;
   isAsked: boolean;
-  /** There was news since the question that is under way. */
+  /** Whether something changed since the in-flight request was sent. */
   isAskedAgain: boolean;
   pauseMs: number;
   timer: Timer | undefined;
@@ -180,7 +180,7 @@ export class Founding {
     for (const other of this.#others) this.#askNow(other);
   }
 
-  /** Tells whether a write to the disk is under way. It may make this member active. */
+  /** Whether a disk write, which may activate this member, is in flight. */
   get isSaving(): boolean {
     return this.#isSaving;
   }
@@ -190,7 +190,7 @@ export class Founding {
     for (const { timer } of this.#others) timer?.cancel();
   }
 
-  /** Says for people what this member waits for. */
+  /** Describes what this member is waiting for. */
   waitsFor(): string {
     const missing = this.#others.flatMap(({ name, address, answered, problem }) => {
       if (answered === undefined) return [`${name} at ${address}${problem === "" ? "" : `: ${problem}`}`];
@@ -201,13 +201,13 @@ export class Founding {
     return this.#isFounder ? "the disks of all members" : `${this.#founder}, the founder, which waits for all`;
   }
 
-  /** A member that has a cluster has called, so it has news. */
+  /** Polls a member that dialed this one, since it must have a cluster by now. */
   onCalled(name: string): void {
     const other = this.#others.find((member) => member.name === name);
     if (other !== undefined) this.#askNow(other);
   }
 
-  /** Answers another member that waits for its cluster. */
+  /** Responds to another member that is waiting to bootstrap. */
   answer(question: FoundingQuestion): FoundingAnswer {
     const { member } = question;
     const own = this.#question();
@@ -249,7 +249,7 @@ export class Founding {
     };
   }
 
-  /** There is news for the other member, or from it. */
+  /** Polls the member immediately, because something changed on either side. */
   #askNow(other: Other): void {
     other.pauseMs = PAUSE_MS_MIN;
     this.#ask(other);
@@ -262,7 +262,7 @@ export class Founding {
       other.isAskedAgain = true;
       return;
     }
-    // What is written may make this member active, and an active member does not ask.
+    // The pending write may activate this member, and active members do not poll.
     if (this.#isSaving) return this.#askLater(other);
     other.isAsked = true;
     other.isAskedAgain = false;
@@ -299,9 +299,9 @@ export class Founding {
         return this.#options.onOther(other.name, answer.reason);
       case "lost": {
         this.#options.onRefused(other.name, answer.reason);
-        // Anything may answer at the address of a member that is down, so one refusal proves little.
-        // Only those count who refuse at the same time. But one is enough if a majority of the
-        // present members stands behind it. Many members of the list may have left since.
+        // Anything may respond at the address of a member that is down, so one rejection proves
+        // little, and only concurrent rejections count. One suffices, however, if a quorum of the
+        // current members backs it, since many members of the list may have left.
         const lost = this.#others.filter(({ answered }) => answered === "lost").length;
         const ledMs = this.#options.clock.now() - (other.ledSince ?? Number.POSITIVE_INFINITY);
         const isLed = ledMs >= LED_TIMEOUTS * this.#options.electionTimeoutMs;
@@ -310,7 +310,7 @@ export class Founding {
     }
   }
 
-  /** Only on the founder. Proposes, or makes the cluster active, as soon as all others are ready. */
+  /** Coordinator only. Proposes or activates the cluster as soon as all others are ready. */
   #decide(): void {
     const said = this.#others.flatMap((other) => other.said ?? []);
     if (this.#isOver || this.#isSaving || said.length < this.#others.length) return;
@@ -331,12 +331,12 @@ export class Founding {
   #onProposal({ clusterId, founding }: FoundingAnswer & { readonly kind: "propose" }): void {
     const { memberId, incarnation, restored } = this.#identity;
     if (this.#identity.clusterId === clusterId) return;
-    // The founder has heard this member before it was started again with an older version.
+    // The coordinator heard from this member before it restarted with an older version.
     if (founding.configuration.featureLevel > FEATURE_LEVEL) return;
     const own = founding.configuration.members.find(({ id }) => id === memberId);
     if (own?.incarnation !== incarnation) return;
-    // This cannot happen while members with different backups refuse each other. If it did, the
-    // members' data would differ.
+    // Cannot happen as long as members with different backups reject each other. If it did, their
+    // data would diverge.
     if (founding.lastIncludedIndex !== (restored?.index ?? 1) || founding.clockMs !== (restored?.clockMs ?? 0)) return;
     this.#save({ ...this.#identity, phase: "pending", clusterId, founding }, () => this.onCalled(this.#founder));
   }
@@ -365,9 +365,7 @@ export class Founding {
   }
 }
 
-/**
- * Answers a member that waits for its cluster, while this one has a cluster or is about to join one.
- */
+/** Responds to a member that is waiting to bootstrap, when this one has a cluster or is about to join one. */
 export function answerWaiting(
   context: NodeContext,
   lostDisks: LostDisks,
@@ -378,7 +376,7 @@ export function answerWaiting(
   const { clusterId, state, restored } = identity;
   if (holds === clusterId) return { kind: "active", clusterId };
   const known = raft.configuration.members.find(({ name }) => name === member.name);
-  // A member that has joined the cluster may have been given no list.
+  // A member that joined may not have been given a list.
   const ownList = identity.bootstrap ?? options.bootstrap;
   const isSameList = ownList !== undefined && listDigest(ownList, state) === list;
   const isRecovered = restored?.lostCluster !== undefined;

@@ -1,16 +1,15 @@
 /**
- * Knows which members have full disks, and whether a majority still has space for writes that make
- * the data grow. Without this, a leader with space on its own disk would stop all writes:
+ * Tracks which members have full disks, and whether a quorum still has space for writes that grow
+ * the data. Without this, a leader with free space of its own would block all writes:
  *
- *   1. The disks of B and C are full. They keep what is left of their logs for deletions, and
- *      accept no put.
- *   2. A leads, has space, and proposes a put. It is never committed.
- *   3. A deletion lies behind that put in the log of A. It is never committed either, so nobody can
- *      make space.
+ *   1. The disks of B and C are full. They reserve their remaining log space for deletions and
+ *      accept no puts.
+ *   2. Leader A has space and proposes a put, which never commits.
+ *   3. A deletion follows that put in A's log and never commits either, so no space can be freed.
  *
- * While its disk is full, a member tells all others again and again. It tells them once more when
- * it has space. Its word counts for TOLD_MS, because the last message may be lost. It does the same
- * while its quota refuses writes, so that each member can name all that have no space.
+ * A member notifies all others periodically while its disk is full, and once more when it has space
+ * again. Reports expire after TOLD_MS because that last message may be lost. It does the same while
+ * its quota rejects writes, so that every member can list all those that are out of space.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tally } from "../../core/raft/quorum.ts";
@@ -22,28 +21,22 @@ import type { TurnPart } from "../context/node-part.ts";
 const TELL_MS = 500;
 const TOLD_MS = 2_000;
 
-/** Holds what a member has said of its own space. */
+/** A member's report about its own space. */
 interface ToldFull extends FullDiskFrame {
   readonly until: number;
 }
 
-/** Each node has one. */
+/** One per node. */
 export class FullMembers implements TurnPart {
   readonly #context: NodeContext;
   readonly #told = new Map<MemberId, ToldFull>();
   #tellAt = 0;
   #hasTold = false;
-  /** It is true while this member's quota refuses writes. Its owner sets it. */
+  /** Whether this member's quota is rejecting writes. Set by the owner. */
   isOverQuota = false;
-  /**
-   * Set while no majority has space. It is the number of bytes that the files of a member with a
-   * full disk take.
-   */
+  /** While no quorum has space, the total file size of one member with a full disk. */
   usedBytes: number | undefined;
-  /**
-   * The other members that have no space, on their disk or in their quota. The list is a new one
-   * when it changes.
-   */
+  /** Peers that are out of disk space or quota. Replaced with a new array on every change. */
   others: readonly MemberId[] = [];
 
   constructor(context: NodeContext) {
@@ -58,7 +51,7 @@ export class FullMembers implements TurnPart {
     this.#note();
   }
 
-  /** Tells whether another member has said that its disk is full. */
+  /** Returns whether a peer has reported a full disk. */
   hasFullDisk(id: MemberId): boolean {
     return this.#told.get(id)?.lacks === "disk";
   }
@@ -72,7 +65,7 @@ export class FullMembers implements TurnPart {
     return this.#context.storage.full || this.isOverQuota;
   }
 
-  /** Tells whether all members have space, as far as this member knows. */
+  /** Returns whether all members have space, as far as this one knows. */
   isIdle(): boolean {
     return !this.#isFull && !this.#hasTold && this.#told.size === 0 && this.usedBytes === undefined;
   }
@@ -96,8 +89,8 @@ export class FullMembers implements TurnPart {
     for (const [id, { until }] of this.#told) if (until <= now) this.#told.delete(id);
     this.#note();
     const full = new Map([...this.#told].filter(([, { lacks }]) => lacks === "disk"));
-    // A leader cannot count on members that are silent, or that wait for a snapshot: their disks
-    // may have no space for it. The other members do not know who that is.
+    // A leader cannot count on members that are unresponsive or waiting for a snapshot, which their
+    // disks may have no space for. Only the leader knows which these are.
     const away = new Set(
       raft.progress().flatMap(({ id, active, nextIndex }) => (active && nextIndex >= raft.firstIndex ? [] : [id])),
     );

@@ -7,14 +7,14 @@ import { checkIdentity, decodeIdentity, encodeIdentity, newIdentity } from "./id
 const random = createNodeRandom();
 const bootstrap = { n1: "10.0.0.1:2380", n2: "10.0.0.2:2380", n3: "10.0.0.3:2380" };
 
-test("a founding list has the same digest in any order, and another one for another kind of state", () => {
+test("a bootstrap list's digest is independent of order but depends on the kind of state", () => {
   const shuffled = { n3: bootstrap.n3, n1: bootstrap.n1, n2: bootstrap.n2 };
   assert.equal(listDigest(bootstrap, undefined), listDigest(shuffled, undefined));
   assert.notEqual(listDigest(bootstrap, undefined), listDigest(bootstrap, "user"));
   assert.notEqual(listDigest(bootstrap, undefined), listDigest({ ...bootstrap, n3: "10.0.0.4:2380" }, undefined));
 });
 
-test("every new directory has ids of its own, and an identity is read back as it was written", () => {
+test("every new directory has its own IDs, and an identity round-trips", () => {
   const one = newIdentity({ name: "n1", bootstrap }, random);
   const two = newIdentity({ name: "n1", bootstrap }, random);
   assert.notEqual(one.memberId, two.memberId);
@@ -25,7 +25,7 @@ test("every new directory has ids of its own, and an identity is read back as it
   assert.notEqual(alone.clusterId, newIdentity({ name: "n1", bootstrap: undefined }, random).clusterId);
 });
 
-test("a directory of another member, another cluster or a newer format is refused", () => {
+test("a directory from another member, another cluster or a newer format is rejected", () => {
   const identity = newIdentity({ name: "n1", bootstrap }, random);
   checkIdentity(identity, { name: undefined, bootstrap: undefined });
   checkIdentity(identity, { name: "n1", bootstrap });

@@ -1,6 +1,6 @@
 /**
- * The identity of a data directory. It is kept in a file from the first opening on. So nothing must
- * be configured twice, and a directory never answers under another name.
+ * The identity of a data directory, persisted on first open so that nothing needs to be configured
+ * twice and a directory is never used under another name.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import type { Identity, RestoredBackup } from "../context/node-context.ts";
@@ -17,10 +17,7 @@ export function encodeIdentity(identity: Identity): Uint8Array {
   return encodeJson({ version: IDENTITY_VERSION, ...identity });
 }
 
-/**
- * Reads an identity. The bytes come from a file with a checksum, so whatever does not fit was
- * written by another version.
- */
+/** Decodes an identity. The file is checksummed, so anything unexpected was written by another version. */
 export function decodeIdentity(bytes: Uint8Array): Identity {
   const value = decodeJson(bytes) as Identity & { readonly version: number };
   if (value.version !== IDENTITY_VERSION) {
@@ -52,7 +49,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
   };
 }
 
-/** Returns what a member is at first. A cluster of several members gets its id later (founding.ts). */
+/** Returns a member's initial identity. A multi-member cluster gets its ID later (founding.ts). */
 export function newIdentity(
   options: {
     readonly name: string;
@@ -73,16 +70,17 @@ export function newIdentity(
 }
 
 /**
- * Tells whether the member has joined a cluster that others founded, or is about to, or if its
- * cluster was made of a survivor. For such a member, a founding list only has addresses to ask.
+ * Returns whether the member joined, or is about to join, a cluster that others bootstrapped, or
+ * its cluster was recovered from a survivor. For such a member, a bootstrap list only supplies
+ * addresses to contact.
  */
 export function hasJoined({ phase, joinedIndex, restored }: Identity): boolean {
   return phase === "joining" || joinedIndex !== undefined || restored?.lostCluster !== undefined;
 }
 
 /**
- * Compares the identity of the directory with what the caller says now. The caller may repeat the
- * name or leave it out, but may not change it.
+ * Checks the directory's identity against the caller's options. The name may be repeated or
+ * omitted, but not changed.
  */
 export function checkIdentity(
   identity: Identity,
@@ -90,7 +88,7 @@ export function checkIdentity(
     readonly name: string | undefined;
     readonly bootstrap: Readonly<Record<string, string>> | undefined;
     readonly state?: "user" | undefined;
-    /** The names of the members, as far as the log of an active member knows them. */
+    /** Member names according to the log, for an active member. */
     readonly members?: readonly string[] | undefined;
   },
 ): void {
@@ -118,8 +116,8 @@ export function checkIdentity(
   const { bootstrap: own, state } = identity;
   if (asked === undefined || hasJoined(identity) || (own !== undefined && listDigest(asked, state) === listDigest(own, state)))
     return;
-  // Lists change as members come, go and move. But if one names only strangers, its author expects
-  // a cluster that this directory will never be a part of.
+  // Lists change as members join, leave and move. But a list of only unknown members describes a
+  // cluster that this directory will never be part of.
   if (options.members?.some((name) => name !== identity.name && Object.hasOwn(asked, name)) === true) return;
   const message =
     own === undefined

@@ -1,25 +1,25 @@
 /**
- * How a new node joins a cluster that exists.
+ * The protocol by which a new node joins an existing cluster.
  *
- *   1. The node makes an identity without a cluster. It asks the members that its options name, one
- *      after the other.
- *   2. The leader takes it into the configuration as a learner. Other members name the leader.
- *   3. Once that is committed, any member says so, with the cluster's id and members. The node
- *      begins a log, and the leader sends it everything.
+ *   1. The node creates an identity without a cluster and contacts the members in its options, one
+ *      after another.
+ *   2. The leader adds it to the configuration as a learner. Other members redirect to the leader.
+ *   3. Once that commits, any member confirms it with the cluster's ID and members. The node
+ *      creates a log, and the leader replicates everything to it.
  *
- * An operator can add the member before its process starts (MemberAdd). It is then a learner without
- * a disk. The process that asks from its address gets its place and its id, by the same steps. The
- * configuration in the log names the disk of this process, so no second one gets the place.
+ * An operator can add the member before its process starts (MemberAdd), as a learner without a
+ * disk. The process that asks from its address takes over its slot and ID through the same steps.
+ * The configuration then records that process's disk, so no second process can claim the slot.
  *
- * The question says what the node wants to be. So it can be repeated, also after a restart, and the
- * node joins only once.
+ * The request states the desired outcome, so it is idempotent, even across restarts, and the node
+ * joins only once.
  *
- * A node that takes the place of a lost disk also names that disk. Otherwise a late question could
+ * A node that replaces a lost disk also identifies that disk. Otherwise a delayed request could
  * remove another member:
  *
- *   1. The disk of C is lost. C' asks to take its place, and loses its disk too.
- *   2. C'' takes the place of C. Then the question of C' arrives, while C'' is down for a moment.
- *   3. The question names C, which is not a member any more. So nothing happens.
+ *   1. C's disk is lost. C' asks to replace it, then loses its disk too.
+ *   2. C'' replaces C. The request from C' then arrives while C'' is briefly down.
+ *   3. The request names C, which is no longer a member, so it has no effect.
  */
 import { FEATURE_LEVEL, MEMBERS_LEVEL } from "../../core/levels.ts";
 import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
@@ -44,9 +44,9 @@ import {
   type JoinQuestion,
 } from "../frames/join-frames.ts";
 
-/** The leader forgets a request that was not repeated for so long. */
+/** The leader drops a request that is not repeated within this time. */
 const REQUEST_MS = 10_000;
-/** The pause after a member has not answered, and after a refusal. */
+/** Retry delays after no response and after a rejection. */
 const RETRY_MS = 500;
 const REFUSED_MS = 5_000;
 
@@ -59,12 +59,12 @@ interface JoinRequest extends Pick<JoinQuestion, "record" | "replaces" | "lost" 
   readonly until: number;
 }
 
-/** Answers nodes that want to join. Each node has one. */
+/** Handles join requests. One per node. */
 export class JoinRequests implements TurnPart {
   readonly #context: NodeContext;
-  /** Holds the nodes that the leader is to take into the configuration, each with its deadline. */
+  /** Nodes that the leader is to add to the configuration, each with a deadline. */
   readonly #requests = new Map<MemberId, JoinRequest>();
-  /** The members that this leader has taken in lately, and until when they may take to connect. */
+  /** Members that this leader added recently, and their deadlines for connecting. */
   readonly #expected = new Map<MemberId, number>();
   readonly #lostDisks: LostDisks;
 
@@ -73,7 +73,7 @@ export class JoinRequests implements TurnPart {
     this.#lostDisks = lostDisks;
   }
 
-  /** Returns undefined if the question is malformed. */
+  /** Returns undefined if the request is malformed. */
   answer(question: Uint8Array, isTrusted: boolean): Uint8Array | undefined {
     const asked = decodeJoinQuestion(question);
     return asked === undefined ? undefined : encodeJoinAnswer(this.#judge(asked, isTrusted));
@@ -84,8 +84,8 @@ export class JoinRequests implements TurnPart {
     if (raft === undefined || phase !== "open") return { kind: "wait" };
     const { members } = raft.configuration;
     const known = members.find(({ id, incarnation }) => id === record.id || incarnation === record.incarnation);
-    // An operator expects a node that names this address. Without certificates, nothing can prove
-    // that it is the right one.
+    // An operator expects a node that claims this address. Without certificates, there is no way to
+    // verify that it is the right one.
     if (!isTrusted && known === undefined && addedAt(raft.configuration, record) === undefined)
       return refused(
         "without certificates or a join key, only nodes on the same machine can join, and members that were added before",
@@ -119,7 +119,7 @@ export class JoinRequests implements TurnPart {
     return { kind: "wait" };
   }
 
-  /** A member that has just joined does not answer yet, but its address is taken. */
+  /** A member that has just joined is not responding yet, but its address is taken. */
   #refusalOf(raft: Raft, question: Applicant): string | undefined {
     const now = this.#context.environment.clock.now();
     for (const [id, until] of this.#expected) if (now > until) this.#expected.delete(id);
@@ -140,12 +140,13 @@ export class JoinRequests implements TurnPart {
       const { incoming, learners, members } = raft.configuration;
       const isMember = members.some((member) => member.id === id || member.incarnation === record.incarnation);
       const isDone = raft.role !== "leader" || now > until || isMember;
-      // Another node may have taken the name or the address since the request was judged.
+      // Another node may have taken the name or address since the request was validated.
       const isTaken =
         this.#refusalOf(raft, request) !== undefined || isAnswering(raft, record) || !isNamed(raft.configuration, request);
       if (isDone || isTaken) this.#requests.delete(id);
       else if (raft.ready && raft.commitIndex >= raft.configurationIndex && !isJoint(raft.configuration)) {
-        // A learner of this name was lost. A voter stays until the new member can take its place.
+        // A lost learner of the same name is replaced now. A voter stays until the new member can
+        // take over.
         const lost = members.find((member) => member.name === record.name && learners.includes(member.id));
         const added = addedAt(raft.configuration, record);
         const joined =
@@ -165,8 +166,8 @@ export class JoinRequests implements TurnPart {
 }
 
 /**
- * Returns why the node cannot be a member beside the others, or undefined. If a member is gone, its
- * address can belong to somebody else by now. Only the leader knows who is there.
+ * Returns why the node cannot join the existing members, or undefined if it can. The address of a
+ * dead member may have been reused, and only the leader knows which members are alive.
  */
 function refusalOf(
   raft: Raft,
@@ -188,25 +189,25 @@ function refusalOf(
   return added === undefined && members.length >= MEMBERS_MAX ? `there are ${MEMBERS_MAX} members already` : undefined;
 }
 
-/** Returns the incarnations of the members that have the name of a node. */
+/** Returns the incarnations of the members that share a node's name. */
 function disksOf({ members }: Configuration, { name }: MemberRecord): readonly string[] {
   return members.flatMap((member) => (member.name === name ? [member.incarnation] : []));
 }
 
-/** Tells whether the node has named all disks whose place it would take, and no others. */
+/** Returns whether the node listed exactly the disks that it would replace. */
 function isNamed(configuration: Configuration, { record, lost }: Pick<JoinQuestion, "record" | "lost">): boolean {
   const disks = disksOf(configuration, record);
   return disks.length === lost.length && disks.every((disk) => lost.includes(disk));
 }
 
-/** Returns the member that was added for a process at this address and that nobody has been yet. */
+/** Returns the member that was added for this address and has not been claimed by a process. */
 function addedAt({ members }: Configuration, { peerAddress }: MemberRecord): MemberRecord | undefined {
   return members.find((member) => member.incarnation === "" && sharePlace(member.peerAddress, peerAddress));
 }
 
 /**
- * Tells whether a member of this name still answers. If it were replaced, two processes would run
- * under one name.
+ * Returns whether a member of this name is still responding. Replacing it would leave two processes
+ * running under one name.
  */
 function isAnswering(raft: Raft, { name }: MemberRecord): boolean {
   return raft.configuration.members.some((member) => member.name === name && isActive(raft, member.id));
@@ -217,19 +218,19 @@ function refused(reason: string): JoinAnswer {
 }
 
 /**
- * Returns what the new log begins with. It stands before the first entry, so the leader sends
- * everything. Its configuration tells the node whom to listen to until its log does. It has no
- * voters, because only the log says who votes.
+ * Returns the base of the new log. It precedes the first entry, so the leader sends everything. Its
+ * configuration tells the node which peers to accept until its log does. It has no voters, because
+ * only the log determines who votes.
  */
 function baseOf({ configuration }: Raft): SnapshotMeta {
-  // The addresses for clients could make the answer too long.
+  // Client addresses could make the response too large.
   const members = configuration.members.map((member) => ({ ...member, clientAddresses: [] }));
   const learners = members.map(({ id }) => id);
   const base = { ...configuration, incoming: [], outgoing: [], learners, learnersNext: [], members };
   return { lastIncludedIndex: 1, lastIncludedTerm: 1, clockMs: 0, configuration: base };
 }
 
-/** Returns what a node is before it has joined a cluster. Ids are never used again. */
+/** Returns the identity of a node that has yet to join a cluster. IDs are never reused. */
 export function joiningIdentity(
   { name, state, advertised }: Pick<Identity, "name" | "state" | "advertised">,
   random: Random,
@@ -241,16 +242,16 @@ export function joiningIdentity(
 
 export type Joined = JoinAnswer & { readonly kind: "joined" };
 
-/** Asks until the cluster has taken this node in. */
+/** Repeats the join request until the cluster admits this node. */
 export class Joiner {
   readonly #context: NodeContext;
   readonly #onJoined: (joined: Joined) => void;
   #question: JoinQuestion;
-  /** The members that this node asks, one after the other. */
+  /** The members to contact, in rotation. */
   readonly #addresses: readonly string[];
   readonly #beganAt: number;
   #asked = 0;
-  /** The leader's address, as a member has named it. */
+  /** The leader's address, from a redirect. */
   #leaderAt: string | undefined;
   #lastReason = "";
   #timer: Timer | undefined;
@@ -306,7 +307,7 @@ export class Joiner {
         this.#leaderAt = answer.address;
         return this.#askIn(heartbeatMs / 10);
       case "wait":
-        // At first there is nothing to report, because an election takes a moment.
+        // Stay quiet at first, because an election takes a moment.
         if (answer.reason !== undefined && environment.clock.now() > this.#beganAt + REFUSED_MS)
           this.#tell(address, answer.reason);
         return this.#askIn(heartbeatMs);
@@ -323,7 +324,7 @@ export class Joiner {
     this.#timer = this.#context.environment.clock.setTimer(ms, () => this.#ask());
   }
 
-  /** Logs why this node has not joined yet, if that has changed. */
+  /** Logs why this node has not joined yet, if the reason has changed. */
   #tell(address: string, reason: string): void {
     const { identity, post, wake } = this.#context;
     if (reason === this.#lastReason) return;

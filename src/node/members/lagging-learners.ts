@@ -1,6 +1,6 @@
 /**
- * Reports learners that do not catch up. Nothing else would show them, because no write waits for a
- * learner. A learner lags if it still lacks what was committed a minute ago.
+ * Reports learners that are not catching up, which would otherwise go unnoticed because no write
+ * waits for a learner. A learner is lagging if it lacks entries that were committed a minute ago.
  */
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
@@ -8,10 +8,10 @@ import type { TurnPart } from "../context/node-part.ts";
 
 const LAG_MS = 60_000;
 
-/** Each node has one. Only the leader knows how far the learners are. */
+/** One per node. Only the leader knows the learners' progress. */
 export class LaggingLearners implements TurnPart {
   readonly #context: NodeContext;
-  /** The last two looks say who was a learner then, and what was committed. */
+  /** The last two samples of the learners and the commit index. */
   #before: Look | undefined;
   #last: Look | undefined;
   #lookAt = 0;
@@ -38,7 +38,7 @@ export class LaggingLearners implements TurnPart {
       this.#context.post({ kind: "log", level: "warn", message: "a learner does not catch up", fields: { learner } });
   }
 
-  /** Returns the names of the learners that lag. A member that has not started yet has no name. */
+  /** Returns the names of the lagging learners. A member that has not started yet has no name. */
   names(): readonly string[] {
     const { raft } = this.#context;
     const look = this.#before;

@@ -1,6 +1,6 @@
 /**
- * Knows why there is no connection to other members. This is often the reason why there is no leader,
- * so it is in the log, in the status, and in the errors of calls that have waited for the cluster.
+ * Tracks why peer connections are down. This often explains why there is no leader, so it appears
+ * in the log, in the status, and in the errors of calls that waited for the cluster.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Timer } from "../../host/clock.ts";
@@ -10,23 +10,23 @@ import type { FromNode } from "../context/boundary.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { foundingMembers } from "./founding-list.ts";
 
-/** A problem that ends sooner, such as the restart of a member, is not logged. */
+/** Shorter problems, such as a member restarting, are not logged. */
 const TELL_MS = 3_000;
-/** The most problems that are logged for one member until there is a connection again. */
+/** Maximum number of problems logged per member until it reconnects. */
 const TOLD_MAX = 4;
-/** The most problems that an error names. */
+/** Maximum number of problems listed in an error. */
 const NAMED_MAX = 3;
 
-/** Members are known by their ids, and by their names until the cluster is founded. */
+/** Members are keyed by ID, or by name until the cluster is bootstrapped. */
 export class LinkProblems {
   readonly #context: NodeContext;
   readonly #problems = new Map<MemberId, string>();
-  /** Remembers what was logged of each member since its last connection. */
+  /** What has been logged for each member since it was last connected. */
   readonly #told = new Map<MemberId, Set<string>>();
   readonly #refusedCallers = new RareLines();
   readonly #connections = new RareLines();
   #timer: Timer | undefined;
-  /** One text for each member to which there is no connection. The list is a new one when it changes. */
+  /** One message per disconnected peer. Replaced with a new array on every change. */
   texts: readonly string[] = [];
 
   constructor(context: NodeContext) {
@@ -63,7 +63,7 @@ export class LinkProblems {
     this.onUp(peer);
   }
 
-  /** The member that has called may not see why it was refused, so it is in the log here. */
+  /** Logs a rejected inbound connection, because the dialing member may not see the reason. */
   onRefusedCaller({ ip, certificate, problem }: RefusedCaller): void {
     const { environment, post, wake } = this.#context;
     const times = this.#refusedCallers.due(`${ip} ${certificate} ${problem}`, environment.clock.now());
@@ -73,7 +73,7 @@ export class LinkProblems {
     wake();
   }
 
-  /** The members may have changed. */
+  /** Call when the membership may have changed. */
   refresh(): void {
     for (const peer of this.#problems.keys()) {
       if (this.#nameOf(peer) !== undefined) continue;
@@ -90,7 +90,7 @@ export class LinkProblems {
     this.#timer?.cancel();
   }
 
-  /** Adds the problems to the error of a call that has waited for other members. */
+  /** Appends the problems to the error of a call that waited for other members. */
   explain(message: FromNode): FromNode {
     if (message.kind !== "failed") return message;
     const { waitedFor, reason } = message.error.details as { readonly waitedFor?: string; readonly reason?: unknown };
@@ -110,7 +110,7 @@ export class LinkProblems {
     this.#context.wake();
   }
 
-  /** Returns the name and the address of a member. */
+  /** Returns a member's name and address. */
   #nameOf(peer: MemberId): string | undefined {
     const { raft, identity } = this.#context;
     const members =
@@ -122,7 +122,7 @@ export class LinkProblems {
   }
 }
 
-/** Adds to a message why there is no connection to other members. */
+/** Appends the peer connection problems to a message. */
 export function withProblems(message: string, problems: readonly string[]): string {
   if (problems.length === 0) return message;
   const more = problems.length > NAMED_MAX ? `; and ${problems.length - NAMED_MAX} more` : "";

@@ -1,15 +1,15 @@
 /**
- * Knows which members have come back without their disks. If the disks that are left are no
- * majority, no member can ever lead again, and waiting does not help. Then everybody who asks is
- * told so, and what to do.
+ * Tracks members that have come back without their disks. If the remaining disks are not a quorum,
+ * no leader can ever be elected and waiting is pointless, so every requester is told about the
+ * quorum loss and how to recover.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tally } from "../../core/raft/quorum.ts";
 import type { NodeContext } from "../context/node-context.ts";
 
 /**
- * A member's disk counts as lost for this long after the member has called with another disk. While
- * the member runs, it calls again within 5 s.
+ * How long a member's disk counts as lost after the member connects with a different one. A running
+ * member redials within 5 s.
  */
 const COUNTS_MS = 15_000;
 
@@ -22,7 +22,7 @@ export class LostDisks {
     this.#context = context;
   }
 
-  /** A process has come in the place of this member, with another disk. */
+  /** Records that a process with a different disk has appeared in place of this member. */
   note(id: MemberId): void {
     const { environment, post, wake, identity } = this.#context;
     this.#seenAt.set(id, environment.clock.now());
@@ -39,7 +39,7 @@ export class LostDisks {
     this.#isTold = reason !== undefined;
   }
 
-  /** Says what to do if the majority of the disks is lost. Otherwise it is undefined. */
+  /** Recovery advice if a majority of the disks is lost, otherwise undefined. */
   get advice(): string | undefined {
     const { raft, environment } = this.#context;
     if (raft === undefined || raft.leader !== undefined) return undefined;

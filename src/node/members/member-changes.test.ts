@@ -1,9 +1,9 @@
-/** Tests changes of members that are asked for while a member knows too little to judge them. */
+/** Tests membership changes requested while a member knows too little to evaluate them. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createTestCluster } from "../../testing/test-cluster.ts";
 
-test("a new leader does not count on its dead predecessor when it is asked to remove a voter", async (t) => {
+test("a new leader does not count its dead predecessor when asked to remove a voter", async (t) => {
   const cluster = await createTestCluster({ seed: 1 });
   t.after(() => cluster.close());
   await cluster.crash((await cluster.leader()).name);
@@ -13,7 +13,7 @@ test("a new leader does not count on its dead predecessor when it is asked to re
   await leader.put("k", "v");
 });
 
-test("a voter is not removed right after another one has lost its power", async (t) => {
+test("a voter is not removed right after another one loses power", async (t) => {
   const cluster = await createTestCluster({ seed: 2 });
   t.after(() => cluster.close());
   const leader = await cluster.leader();
@@ -24,7 +24,7 @@ test("a voter is not removed right after another one has lost its power", async 
   await leader.put("k", "after");
 });
 
-test("a member that lags does not take a change for done because its old configuration agrees", async (t) => {
+test("a lagging member does not treat a change as done because its stale configuration matches", async (t) => {
   const cluster = await createTestCluster({ seed: 3 });
   t.after(() => cluster.close());
   const leader = await cluster.leader();

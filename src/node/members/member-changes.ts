@@ -1,21 +1,23 @@
 /**
- * Changes who takes part in the cluster, on the request of callers of any member, and promotes
- * learners by itself. Requests to finish an upgrade take the same way.
+ * Handles membership changes requested through any member, and promotes learners automatically.
+ * Requests to finish an upgrade take the same path.
  *
- * A request says what a member is to be, and not which step to take. So it can be repeated. The
- * member that was asked repeats it to the leader until its own committed configuration agrees. The
- * leader judges it each time, and only a refusal needs an answer.
+ * A request states the desired outcome instead of a step, so it is idempotent. The member that
+ * received it keeps resending it to the leader until its own committed configuration matches. The
+ * leader validates it each time and responds only to reject it.
  *
- *   1. B is asked to remove C. It tells the leader A, which proposes a configuration without C.
- *   2. A is lost. D leads, and its log may have that configuration or not.
- *   3. B tells D. If C is gone, nothing happens. Otherwise D proposes the same.
+ *   1. B is asked to remove C. It forwards the request to leader A, which proposes a configuration
+ *      without C.
+ *   2. A fails. D becomes leader, with or without that configuration in its log.
+ *   3. B resends the request to D. If C is already gone, nothing happens. Otherwise D proposes the
+ *      same change.
  *
- * A member that has moved may hear of no leader until the others know its new address:
+ * A member that has moved may not hear from any leader until the others learn its new address:
  *
- *   1. B and C start again at other addresses, and A is where it was. A connects to both, because
- *      both have called it.
- *   2. B is elected by A. B and C have only each other's old addresses.
- *   3. So C tells everybody that it has moved. A passes that on to B.
+ *   1. B and C restart at new addresses while A stays put. A connects to both, because both dialed
+ *      it.
+ *   2. B is elected with A's vote. B and C know only each other's old addresses.
+ *   3. C therefore broadcasts its move, and A relays it to B.
  */
 import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
@@ -38,38 +40,38 @@ import {
   encodeRepaired,
 } from "../frames/member-frames.ts";
 
-/** How many requests of this node's callers can be under way. */
+/** Maximum number of pending requests from local callers. */
 const CHANGES_MAX = 64;
-/** A learner that lacks more entries than this is not promoted, because writes would wait for it. */
+/** Maximum lag, in entries, of a learner being promoted. Writes would otherwise wait for it. */
 const LAG_ENTRIES_MAX = 1_000;
-/** No caller has this id. */
+/** An ID that no caller uses. */
 const OWN_CALL: CallId = 0;
-/** A change that this node itself wants, and that was refused, is asked for again after this time. */
+/** Retry delay after one of this node's own changes is rejected. */
 const OWN_RETRY_MS = 5_000;
-/** Learners are promoted by themselves up to this number of voters. More would make writes slower. */
+/** Learners are promoted automatically up to this many voters. More would increase write latency. */
 const VOTERS_MAX = 5;
 
-/** A member that was new at level 1 could not go back to the earlier version with the others. */
+/** A member added at level 1 could not be downgraded along with the others. */
 export const NOT_UPGRADED =
   "the cluster takes new members only after its upgrade is finished (`d-engine upgrade finish`); remove members that are lost first";
 
 interface PendingChange {
   readonly change: ClusterChange;
   /**
-   * Called with the error if the change was not made. It is called once, but a change that this node
-   * itself wants may be refused several times before.
+   * Called once, with the error if the change was not made. For this node's own changes, several
+   * rejections may be reported first.
    */
   readonly settle: (error: EngineError | undefined) => void;
   readonly timeoutMs: number;
   readonly deadline: number;
-  /** When the leader is told again. */
+  /** When to resend the request to the leader. */
   askAt: number;
   wasAsked: boolean;
-  /** The last reason why it was refused, if it has been. */
+  /** The reason for the last rejection, if any. */
   refusal?: string;
 }
 
-/** Each node has one. */
+/** One per node. */
 export class MemberChanges implements TurnPart, PendingCalls {
   readonly #context: NodeContext;
   readonly #levels: FeatureLevels;
@@ -79,8 +81,8 @@ export class MemberChanges implements TurnPart, PendingCalls {
   readonly #placeOf: (id: MemberId) => string | undefined;
 
   /**
-   * `repair` begins to repair the data of this member. It returns true if they are right. `placeOf`
-   * returns where a member is, as it has said itself.
+   * `repair` starts repairing this member's data and returns true if it is correct. `placeOf`
+   * returns the address that a member itself advertised.
    */
   constructor(
     context: NodeContext,
@@ -110,7 +112,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
     this.#pending.set(call, { change, settle, timeoutMs, deadline: now + timeoutMs, askAt: 0, wasAsked: false });
   }
 
-  /** Asks for a change that this node itself wants. It has one at a time, and all the time it needs. */
+  /** Requests a change on this node's own behalf. There is at most one at a time, and it has no timeout. */
   addOwn(change: MemberChange, settle: PendingChange["settle"]): void {
     const deadline = Number.POSITIVE_INFINITY;
     this.#pending.set(OWN_CALL, { change, settle, timeoutMs: deadline, deadline, askAt: 0, wasAsked: false });
@@ -152,7 +154,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
     else this.#refuse(call, refusal);
   }
 
-  /** Only the member itself knows whether its data are right. */
+  /** Only the member itself knows whether its data is correct. */
   #askRepair(call: CallId, change: MemberChange, raft: Raft): void {
     const { id } = change;
     if (raft.configuration.members.every((member) => member.id !== id)) return this.#refuse(call, `there is no member ${id}`);
@@ -174,7 +176,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
     if (repaired?.bootId === this.#context.bootId) this.#done(repaired.request);
   }
 
-  /** Another member asks for a change, for one of its callers. */
+  /** Handles a change that another member forwarded for one of its callers. */
   onChangeMember(from: MemberId, frame: Uint8Array, raft: Raft): void {
     const asked = decodeChangeMember(frame);
     if (asked === undefined) return;
@@ -202,8 +204,8 @@ export class MemberChanges implements TurnPart, PendingCalls {
   }
 
   /**
-   * Members may have taken over the addresses of each other. So an address is free if its member
-   * says that it is elsewhere by now.
+   * Members may have swapped addresses, so an address counts as free if its recorded owner reports
+   * being elsewhere.
    */
   #proposeAddress(raft: Raft, { id, peerAddress }: MemberChange & { readonly what: "update" }): string | undefined {
     const { members } = raft.configuration;
@@ -212,8 +214,8 @@ export class MemberChanges implements TurnPart, PendingCalls {
       sharePlace(this.#placeOf(member.id) || member.peerAddress, member.peerAddress);
     const taken = takenBy(members.filter(isThere), peerAddress, id);
     if (taken !== undefined) return taken;
-    // No quorum changes, so nobody must answer. If the leader cannot propose it yet, it is asked
-    // again.
+    // The quorum is unchanged, so no roll call is needed. If the leader cannot propose yet, the
+    // request is resent.
     raft.proposeAddresses(id, { peerAddress });
     return undefined;
   }
@@ -226,7 +228,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
 
   deadline(raft: Raft): number {
     let at = Number.POSITIVE_INFINITY;
-    // A new leader brings a turn by itself.
+    // A new leader triggers an iteration automatically.
     for (const { askAt, change } of this.#pending.values()) if (canAsk(raft, change)) at = Math.min(at, askAt);
     return at;
   }
@@ -255,7 +257,8 @@ export class MemberChanges implements TurnPart, PendingCalls {
     const error = new EngineError("REFUSED", `${what}: ${reason}`, { reason });
     const own = call === OWN_CALL ? this.#pending.get(call) : undefined;
     if (own === undefined) return this.#fail(call, error);
-    // The reason may go. For example, another member leaves the address that this one has now.
+    // The cause may be temporary. For example, another member may vacate the address that this one
+    // now has.
     own.askAt = this.#context.environment.clock.now() + OWN_RETRY_MS;
     if (own.refusal !== reason) own.settle(error);
     own.refusal = reason;
@@ -268,12 +271,12 @@ export class MemberChanges implements TurnPart, PendingCalls {
   }
 }
 
-/** Without a leader, a member only tells that it has moved. */
+/** Without a leader, a member can only announce its own move. */
 function canAsk(raft: Raft, change: ClusterChange): boolean {
   return raft.leader !== undefined || (change.what === "update" && change.id === raft.id);
 }
 
-/** Tells whether the configuration in force is committed and no change is under way. */
+/** Returns whether the current configuration is committed and no change is in progress. */
 export function isSettled(raft: Raft): boolean {
   return raft.commitIndex >= raft.configurationIndex && !isJoint(raft.configuration);
 }
@@ -282,7 +285,7 @@ function isFulfilled({ incoming, learners, members, featureLevel }: Configuratio
   if (change.what === "finishUpgrade") return featureLevel >= change.featureLevel;
   const { what, id } = change;
   const has = (wanted: MemberId): boolean => members.some((member) => member.id === wanted);
-  // The member itself answers.
+  // Only the member itself can confirm a repair.
   if (what === "repair") return false;
   if (what === "remove") return !has(id);
   if (what === "replace") return !has(id) && has(change.by);
@@ -292,8 +295,8 @@ function isFulfilled({ incoming, learners, members, featureLevel }: Configuratio
 }
 
 /**
- * Proposes the change on a leader that has no other one under way. Returns why it is refused, or
- * undefined if it is not, or must wait.
+ * Proposes the change on a leader with no other change in progress. Returns the reason if it is
+ * rejected, or undefined if it is accepted or must wait.
  */
 function propose(
   raft: Raft,
@@ -302,7 +305,7 @@ function propose(
 ): string | undefined {
   const { configuration } = raft;
   const { what, id } = change;
-  // The member itself is asked.
+  // Repairs are sent to the member itself.
   if (what === "repair") return undefined;
   if (what === "add") return add(raft, change);
   if (configuration.members.every((member) => member.id !== id)) return `there is no member ${id}`;
@@ -315,8 +318,8 @@ function propose(
   if (2 * reached <= next.voters.length)
     return `only ${reached} of the ${next.voters.length} voters that would remain can be reached`;
   if (!rollCalls.isAnswered(raft, next.voters)) return undefined;
-  // A leader that leaves first gives leadership away. Otherwise the others would wait for an
-  // election. The request is repeated, and then the new leader proposes the change.
+  // A departing leader transfers leadership first, so that the others need not wait for an
+  // election. The request is then resent, and the new leader proposes the change.
   const hasMoved = (): boolean => raft.proposalRefusal() === "transferring" || raft.transferLeadership(undefined) === undefined;
   if (!next.voters.includes(raft.id) && hasMoved()) return undefined;
   raft.proposeConfiguration(next);
@@ -325,7 +328,7 @@ function propose(
 
 type Addition = MemberChange & { readonly what: "add" };
 
-/** Says whether the member was added by the same request before, and nobody has been it yet. */
+/** Returns whether an identical request already added this member and no process has claimed it yet. */
 export function isAddedAs(member: MemberRecord, { peerAddress, promotable }: Omit<Addition, "what" | "id">): boolean {
   return member.incarnation === "" && member.peerAddress === peerAddress && member.promotable === promotable;
 }
@@ -340,7 +343,7 @@ function add(raft: Raft, { id, peerAddress, promotable }: Addition): string | un
   return undefined;
 }
 
-/** Says which other member has one of the places of an address. */
+/** Returns a rejection naming another member that uses one of the address's endpoints, if any. */
 function takenBy(members: readonly MemberRecord[], peerAddress: string, own?: MemberId): string | undefined {
   const taken = members.find((member) => member.id !== own && sharePlace(member.peerAddress, peerAddress));
   return taken === undefined ? undefined : `there is a member ${taken.name || taken.id} at ${taken.peerAddress}`;
@@ -366,21 +369,19 @@ function changed(
   return {
     voters: what === "promote" ? [...incoming, id] : incoming.filter(isOther),
     learners: what === "demote" ? [...learners, id] : learners.filter(isOther),
-    // Nobody is promoted against the will of the caller who has demoted it.
+    // A demoted member is not promoted again automatically.
     members: members.flatMap((member) =>
       isOther(member.id) ? [member] : what === "remove" ? [] : [{ ...member, promotable: false }],
     ),
   };
 }
 
-/**
- * Tells whether a new member takes the place of a lost one. Both have the same name until then.
- */
+/** Returns whether a new member is replacing a lost one. Until that completes, both have the same name. */
 export function isReplacing({ members }: Configuration): boolean {
   return members.some(({ name }, at) => name !== "" && members.findIndex((other) => other.name === name) < at);
 }
 
-/** Tells whether the leader has heard from the member lately, or is it. */
+/** Returns whether the member is the leader or has recently been heard from by it. */
 export function isActive(raft: Raft, id: MemberId): boolean {
   return id === raft.id || raft.progressOf(id)?.active === true;
 }
@@ -391,10 +392,10 @@ export function hasCaughtUp(raft: Raft, id: MemberId): boolean {
 }
 
 /**
- * Makes voters of the learners that want to be and that have caught up, if the number of voters is
- * odd then. An even number tolerates no more failures than one less, and needs more
- * acknowledgements. So it happens only if an operator wants it. A learner with the name of a voter
- * replaces that one, whose disk is lost.
+ * Promotes promotable learners that have caught up, provided that the resulting number of voters is
+ * odd. An even number needs more acknowledgments and tolerates no more failures than one voter
+ * fewer, so it arises only at an operator's request. A learner with the same name as a voter
+ * replaces that voter, whose disk was lost.
  */
 function promoteLearners(raft: Raft, rollCalls: RollCalls): void {
   const { learners, incoming, members } = raft.configuration;

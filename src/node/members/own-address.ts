@@ -1,11 +1,11 @@
-/** Tells the other members where they reach this one, if it has moved since it last said so. */
+/** Announces this member's peer address if it has changed since the last announcement. */
 import type { Configuration } from "../../core/raft/configuration.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import type { PeerListener } from "../context/node-options.ts";
 import type { MemberChanges } from "./member-changes.ts";
 import { advertisedBy } from "./recovery.ts";
 
-/** Calls `save` with the identity that this member has once the others know its address. */
+/** Calls `save` with the updated identity once the others know the address. */
 export function tellOwnAddress(
   context: NodeContext,
   { members }: Configuration,
@@ -17,7 +17,7 @@ export function tellOwnAddress(
   if (peer === undefined) return;
   warnIfMoved(context, peer);
   const { advertise: peerAddress } = peer;
-  // A cluster of one that listened nowhere has no address.
+  // A single-node cluster that had no peer listener has no address.
   const hasNone = members.some((member) => member.id === identity.memberId && member.peerAddress === "");
   if (peerAddress === identity.advertised?.address && !hasNone) return;
   changes.addOwn({ what: "update", id: identity.memberId, peerAddress }, (error) => {
@@ -31,7 +31,7 @@ export function tellOwnAddress(
   });
 }
 
-/** The address that the options name was one of this machine the last time, and is none now. */
+/** Warns if the configured address belonged to this machine last time but no longer does. */
 function warnIfMoved({ identity: { advertised, name }, environment, post }: NodeContext, peer: PeerListener): void {
   if (peer.advertise !== advertised?.address || !advertised.isOwn || advertisedBy(peer, environment).isOwn) return;
   const message =

@@ -1,8 +1,8 @@
 /**
- * Reads from the disk who this member is and where its log stands. When a member is made, its
- * identity comes first, as "pending". Then comes the log. Then the identity says "active". So an
- * active member without a log has lost something that others may count on. The same is true of a
- * log without an identity. Both are refused.
+ * Recovers a member's identity and log position from disk. A new member first writes its identity
+ * as "pending", then its log, and then marks the identity "active". An active member without a log,
+ * or a log without an identity, has therefore lost something that others may rely on, and both are
+ * rejected.
  */
 import { markOf, type ClockMark } from "../../core/raft/lease-clock.ts";
 import { configurationOf } from "../../core/raft/membership.ts";
@@ -19,7 +19,7 @@ import type { Identity, RestoredBackup } from "../context/node-context.ts";
 import type { Environment } from "../context/environment.ts";
 import type { NodeOptions, PeerListener } from "../context/node-options.ts";
 
-/** `log` is undefined while the cluster is being founded. Rejects with CORRUPT or INCOMPATIBLE. */
+/** `log` is undefined while the cluster is bootstrapping. Rejects with CORRUPT or INCOMPATIBLE. */
 export async function recoverMember(
   storage: Storage,
   options: NodeOptions,
@@ -31,7 +31,7 @@ export async function recoverMember(
     bytes === undefined
       ? await beginIdentity(storage, options, environment.random)
       : withCorrectedList(decodeIdentity(bytes), options);
-  // The others learn the present address when they take this member in.
+  // The others learn the current address when they admit this member.
   const isKnown = stored.phase === "active" || options.peer === undefined;
   const identity = isKnown ? stored : { ...stored, advertised: advertisedBy(options.peer, environment) };
   const state = stateKind(options);
@@ -41,10 +41,10 @@ export async function recoverMember(
     if (log === undefined) throw lost("log", "the member has taken part, and its log is gone");
     return { identity, log };
   }
-  // The identity says that the member begins with a backup, and the log does not.
+  // The identity says that the member was restored from a backup, but the log does not.
   if (identity.restored !== undefined && log?.base.lastIncludedIndex !== identity.restored.index)
     throw unfinishedRestore(identity.restored);
-  // A member that is not active has no entries and has not voted.
+  // An inactive member has no entries and has not voted.
   const hasData = storage.store !== undefined && identity.restored === undefined;
   if (log !== undefined && (hasData || log.lastIndex !== log.base.lastIncludedIndex || log.vote.votedFor !== undefined))
     throw lost("identity", "the member has taken part, and its identity is of before that");
@@ -52,7 +52,7 @@ export async function recoverMember(
     options.join.length > 0 || Object.keys(options.bootstrap ?? identity.bootstrap ?? {}).some((name) => name !== identity.name);
   if (identity.phase === "joining" && !hasOthers && (identity.removedFrom ?? []).length === 0)
     throw invalidArgument("join", "the data directory was made to join a cluster, and has not done so yet: say whom to ask");
-  // This node was founded alone, so it waits for nobody.
+  // A single-node bootstrap has no peers to wait for.
   if (identity.phase === "pending" && identity.founding!.configuration.members.length === 1) {
     const founded = await foundLog(storage, identity);
     const active: Identity = { ...identity, phase: "active" };
@@ -76,7 +76,7 @@ function memberNames({ base, configurationEntries }: RecoveredLog): readonly str
   return (last === undefined ? base.configuration : configurationOf(last))?.members.map(({ name }) => name);
 }
 
-/** Returns what the identity says of the address in the options. */
+/** Returns the identity's record of the configured address. */
 export function advertisedBy(
   { advertise: address, isAdvertised: isGiven }: PeerListener,
   { machineAddresses }: Pick<Environment, "machineAddresses">,
@@ -90,8 +90,9 @@ export function advertisedBy(
 }
 
 /**
- * Returns the options of a member that was here before. It has to say only once that others reach it
- * elsewhere than where it listens. Etcd's settings for this are also only for the first start.
+ * Returns the options for a restarted member, so that an advertised address that differs from the
+ * listen address needs to be configured only once. The corresponding etcd settings also apply only
+ * to the first start.
  */
 export function withAdvertised(options: NodeOptions, { phase, advertised }: Identity): NodeOptions {
   const { peer } = options;
@@ -99,7 +100,7 @@ export function withAdvertised(options: NodeOptions, { phase, advertised }: Iden
   return { ...options, peer: { ...peer, advertise: advertised.address, isAdvertised: true } };
 }
 
-/** Without this refusal, the wiped first node of a cluster would found a second one beside it. */
+/** Without this check, a cluster's wiped first node would bootstrap a second cluster alongside it. */
 const NOBODY_TO_ASK =
   "the data directory is empty, and there is nobody to ask for its cluster. Name other members with `join`. " +
   'To found a new cluster, start once without ifWiped: "replace"';
@@ -121,16 +122,15 @@ async function beginIdentity(storage: Storage, options: NodeOptions, random: Ran
 }
 
 /**
- * Begins the log of a new member with the founding configuration. After a crash, it may have been
- * begun already. It may even have been begun with an earlier founding that another one has replaced
- * meanwhile:
+ * Creates a new member's log from the initial configuration. After a crash the log may already
+ * exist, possibly from an earlier bootstrap that has since been superseded:
  *
- *   1. The founder A has begun its log with A1, B1 and C1, and loses power before its identity says
- *      "active".
- *   2. B is wiped. When A is up again, it hears of B2, and all accept A1, B2 and C1.
+ *   1. Coordinator A creates its log with A1, B1 and C1, and loses power before its identity
+ *      becomes "active".
+ *   2. B is wiped. When A comes back it learns of B2, and all accept A1, B2 and C1.
  *
- * A log with B1 in it would refuse B, and count a vote that is lost. The log of a restored backup
- * exists already too, but has no configuration yet.
+ * A log containing B1 would reject B and count a lost vote. The log of a restored backup also
+ * exists already, but has no configuration yet.
  */
 export async function foundLog(storage: Storage, identity: Identity): Promise<RecoveredLog> {
   const { log } = storage.recovered;
@@ -149,12 +149,12 @@ export async function foundLog(storage: Storage, identity: Identity): Promise<Re
 }
 
 /**
- * Returns what the log says about the lease clock in its last term. It comes from the entry with
- * which the term began. If the log no longer has that entry, it comes from the log's base.
+ * Returns the lease clock mark of the log's last term, from the term's first entry, or from the
+ * log's base if that entry has been compacted.
  */
 export async function readClockMark(storage: Storage, log: RecoveredLog): Promise<ClockMark | undefined> {
   const { index } = log.terms.at(-1)!;
-  // The first run of a log may have begun before it.
+  // The log's first run of entries may have started before the log does.
   if (log.terms.length < 2 || index < log.firstIndex) return log.base.clockMark;
   const known = log.tail.find((entry) => entry.index === index);
   const termStart = known ?? (await storage.read({ from: index, through: index, bytesMax: 1 }))[0];

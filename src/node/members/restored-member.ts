@@ -1,11 +1,11 @@
 /**
- * Makes a member of a backup: a state is built from the backup, which verifies it, and then
- * written into a new data directory as the image that the log of a new cluster begins with. The
- * order keeps a crash from leaving a member that has forgotten its data: the identity comes first
- * and says that there is a backup, so that it is refused until the log that holds it is there.
+ * Creates a member from a backup. The state is built from the backup, which verifies it, and then
+ * written to a new data directory as the snapshot that a new cluster's log starts from. The
+ * identity is written first and records the backup, so that after a crash the directory is rejected
+ * until its log exists, instead of starting without its data.
  *
- * A member that is alone is founded at once. One of several waits, at its first opening, for the
- * others (founding.ts), who must have restored the same backup.
+ * A single member is bootstrapped immediately. A member of a larger cluster waits on first open for
+ * the others (founding.ts), which must have restored the same backup.
  */
 import { ImageWriter } from "../../storage/image.ts";
 import { readFounding } from "../../core/kv/snapshots/writing.ts";
@@ -24,19 +24,17 @@ import { foundingMeta } from "./founding.ts";
 import { encodeIdentity, newIdentity } from "./identity.ts";
 import type { RestoredBackup } from "../context/node-context.ts";
 
-/**
- * A new member begins with this state. It comes from a backup, or from a survivor (survivor.ts).
- */
+/** A new member's initial state, from a backup or a survivor (survivor.ts). */
 export interface Beginning {
   readonly kv: KvMachine;
-  /** Tells which state it is. All members of a new cluster must begin with the same. */
+  /** Identifies the state. All members of a new cluster must start from the same one. */
   readonly digest: string;
   readonly description: Pick<BackupDescription, "revision" | "index" | "clockMs" | "featureLevel">;
-  /** RestoredBackup explains it. */
+  /** See RestoredBackup. */
   readonly lostCluster?: string | undefined;
 }
 
-/** A backup that is whole, and what it holds. */
+/** A complete backup and its contents. */
 export interface LoadedBackup extends Beginning, ReadBackup {
   readonly description: BackupDescription;
   readonly keys: number;
@@ -44,18 +42,13 @@ export interface LoadedBackup extends Beginning, ReadBackup {
 
 export interface LoadBackupOptions {
   readonly random: Random;
-  /**
-   * Lets other work of this thread go on. Once for each slice of the backup; rejects where it is
-   * to end.
-   */
+  /** Yields to other work on this thread, once per slice of the backup. Rejects to abort. */
   pause(): Promise<void>;
-  /** Rejects when the reading is to end. */
+  /** Rejects to abort the read. */
   readonly stop: Promise<never>;
 }
 
-/**
- * Reads a backup to its end and builds its state, in memory. Rejects with CORRUPT or INCOMPATIBLE.
- */
+/** Reads an entire backup and builds its state in memory. Rejects with CORRUPT or INCOMPATIBLE. */
 export async function loadBackup(
   from: AsyncIterable<Uint8Array>,
   { random, pause, stop }: LoadBackupOptions,
@@ -68,7 +61,7 @@ export async function loadBackup(
     begin: (): void => {},
     slice: (bytes: Uint8Array, offset: number): Promise<void> => {
       const fault = restoring.write(bytes);
-      // It may be in what came before: a record need not end with a slice.
+      // The fault may be in an earlier slice, since records can span slices.
       if (fault !== undefined) throw streamFault(fault, offset + Math.max(0, fault.offset - streamBytes));
       streamBytes += bytes.byteLength;
       lastAt = offset;
@@ -94,18 +87,18 @@ function streamFault({ reason }: SnapshotFault, offset: number): EngineError {
 }
 
 export interface RestoredMemberOptions {
-  /** The storage must be that of a new data directory. */
+  /** Must belong to a new data directory. */
   readonly storage: Storage;
   readonly random: Random;
   readonly backup: Beginning;
   readonly name: string;
   readonly bootstrap: Readonly<Record<string, string>> | undefined;
   readonly bumpRevision: number;
-  /** Lets other work of this thread go on, as in LoadBackupOptions. */
+  /** Yields to other work on this thread, as in LoadBackupOptions. */
   pause(): Promise<void>;
 }
 
-/** Returns what all members that begin with this backup have in common. */
+/** Returns what all members restored from this backup have in common. */
 export function restoredBackup(
   { digest, description, lostCluster }: Omit<Beginning, "kv">,
   bumpRevision: number,
@@ -120,7 +113,7 @@ export function restoredBackup(
   };
 }
 
-/** Durable when it resolves. Answers the revision that the data stand at. */
+/** Resolves to the data's revision once the member is durable. */
 export async function writeRestoredMember(options: RestoredMemberOptions): Promise<number> {
   const { storage, random, backup, name, bootstrap, bumpRevision } = options;
   const revision = backup.description.revision + bumpRevision;
@@ -137,7 +130,7 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
   return revision;
 }
 
-/** Until its members have met. */
+/** Placeholder until the members have met. */
 const NO_MEMBERS = { incoming: [], outgoing: [], learners: [], learnersNext: [], members: [] };
 
 async function writeImage({ storage, backup, bumpRevision, pause }: RestoredMemberOptions, meta: SnapshotMeta): Promise<void> {

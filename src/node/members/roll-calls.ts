@@ -1,10 +1,10 @@
 /**
- * Lets a leader make sure that voters are there before it makes the cluster depend on them. It is
- * not enough that it has heard them lately:
+ * Lets a leader confirm that voters are alive before making the cluster depend on them. Having
+ * heard from them recently is not enough:
  *
- *   1. C dies. For one election timeout, the leader A still takes it for active.
- *   2. A is asked to remove B, and proposes the voters A and C.
- *   3. Nothing can be committed without C any more, not even a change back.
+ *   1. C dies. Leader A still considers it active for one election timeout.
+ *   2. A is asked to remove B, and proposes A and C as the voters.
+ *   3. Nothing can commit without C anymore, not even a rollback.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -12,14 +12,14 @@ import type { NodeContext } from "../context/node-context.ts";
 
 export class RollCalls {
   readonly #context: NodeContext;
-  /** The round of heartbeats after which each roll call began. It lasts two election timeouts. */
+  /** The heartbeat round after which each roll call started. A roll call lasts two election timeouts. */
   readonly #begun = new Map<string, { readonly round: number; readonly until: number }>();
 
   constructor(context: NodeContext) {
     this.#context = context;
   }
 
-  /** Tells whether a majority of these voters has answered a heartbeat since this was first asked. */
+  /** Returns whether a majority of these voters has acknowledged a heartbeat since the first such query. */
   isAnswered(raft: Raft, voters: readonly MemberId[]): boolean {
     const { environment, options } = this.#context;
     const now = environment.clock.now();

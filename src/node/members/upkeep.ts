@@ -1,18 +1,19 @@
 /**
- * Decides what a leader does by itself about members that are gone. Machines come and go, and
- * their names with them. Without these rules a cluster would collect dead members until it has no
- * majority.
+ * The leader's automatic handling of unreachable members. Machines and their names come and go, so
+ * without these rules a cluster would accumulate dead members until it lost quorum.
  *
- *  - A voter that is gone for `replaceAfterMs` swaps roles with a learner that has caught up.
- *  - If there is no such learner, gone voters become learners if fewer votes then make a majority.
- *    Of five voters with two gone, three remain, and one more may fail. Three always remain.
- *  - A learner that is gone for `removeAfterMs` is removed. So a voter must become a learner first.
+ *   - A voter that is unreachable for `replaceAfterMs` swaps roles with a caught-up learner.
+ *   - If there is no such learner, unreachable voters are demoted when that shrinks the quorum.
+ *     Five voters with two down become three, which tolerates one more failure. At least three
+ *     always remain.
+ *   - A learner that is unreachable for `removeAfterMs` is removed, so a voter must be demoted
+ *     first.
  *
- * A voter that comes back as a learner is promoted again as any other (member-changes.ts).
+ * A demoted voter that returns is promoted like any other learner (member-changes.ts).
  *
- * Time counts only while this member leads, and a new leader begins to count anew. A leader steps
- * down if no majority answers. Each look counts as a short time at most. So if a leader was stopped
- * for a day, nobody else is gone for a day.
+ * Time accrues only while this member is leader, and a new leader starts from zero. A leader steps
+ * down if it loses quorum. Each check adds only a short, capped interval, so a leader that was
+ * paused for a day does not conclude that the others were down for a day.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { ConfigurationChange } from "../../core/raft/membership.ts";
@@ -21,16 +22,16 @@ import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import { hasCaughtUp, isActive, isSettled } from "./member-changes.ts";
 
-/** Gone voters lose their votes without a substitute only if this number of voters remains. */
+/** Unreachable voters are demoted without a replacement only if this many voters remain. */
 const VOTERS_MIN = 3;
 
-/** Each node has one. */
+/** One per node. */
 export class Upkeep implements TurnPart {
   readonly #context: NodeContext;
   #term = 0;
   #lookedAt = 0;
   #lookAt = 0;
-  /** The members that do not answer, and for how long this leader has missed each. */
+  /** Unresponsive members, and how long each has been unreachable from this leader. */
   #missedMs: ReadonlyMap<MemberId, number> = new Map();
 
   constructor(context: NodeContext) {
@@ -47,14 +48,15 @@ export class Upkeep implements TurnPart {
       this.#missedMs = new Map();
       this.#lookedAt = now;
     } else if (now < this.#lookAt) return;
-    // A member is active if it was heard within this time. So no answer falls between two looks.
+    // A member is active if it was heard from within this time, so no response is missed between
+    // two checks.
     const lookMs = this.#context.options.electionTimeoutMs;
     const passedMs = Math.min(now - this.#lookedAt, 2 * lookMs);
     const missing = raft.progress().filter(({ active }) => !active);
     this.#missedMs = new Map(missing.map(({ id }) => [id, (this.#missedMs.get(id) ?? 0) + passedMs]));
     this.#lookedAt = now;
     this.#lookAt = now + lookMs;
-    // There is one change at a time. The next look comes soon.
+    // Only one change at a time. The next check comes soon.
     if (this.#context.phase === "open" && raft.ready && isSettled(raft)) this.#mend(raft);
   }
 
@@ -68,13 +70,13 @@ export class Upkeep implements TurnPart {
     const missedFor = (ms: number) => (id: MemberId) => (this.#missedMs.get(id) ?? 0) >= ms;
     const voters = incoming.filter(missedFor(replaceAfterMs));
     if (voters.length > 0 && (this.#substitute(raft, voters[0]!) || this.#shrink(raft, voters))) return;
-    // A learner that an operator has added may start later. It is not gone.
+    // A learner added by an operator may not have started yet, so it does not count as lost.
     const hasStarted = (id: MemberId): boolean => members.some((member) => member.id === id && member.incarnation !== "");
     const gone = learners.filter(hasStarted).find(missedFor(removeAfterMs));
     if (gone !== undefined) this.#remove(raft, gone);
   }
 
-  /** Lets a learner vote in the place of a voter, which becomes a learner in the same step. */
+  /** Swaps the roles of a learner and a voter in a single change. */
   #substitute(raft: Raft, gone: MemberId): boolean {
     const { incoming, learners, members } = raft.configuration;
     const by = members.find(({ id, promotable }) => promotable && learners.includes(id) && hasCaughtUp(raft, id))?.id;
@@ -84,7 +86,7 @@ export class Upkeep implements TurnPart {
     return this.#propose(raft, change, [gone], "a voter is gone: a learner takes over its vote", { learner: nameOf(raft, by) });
   }
 
-  /** Takes the votes of as few gone voters as possible, so that an odd number of voters remains. */
+  /** Demotes as few unreachable voters as possible while leaving an odd number. */
   #shrink(raft: Raft, gone: readonly MemberId[]): boolean {
     const { incoming, learners } = raft.configuration;
     const leaving = gone.slice(0, incoming.length % 2 === 0 ? 1 : 2);
@@ -115,7 +117,8 @@ export class Upkeep implements TurnPart {
       if (voters.includes(member.id)) return [{ ...member, promotable: false }];
       if (!learners.includes(member.id)) return [];
       if (!gone.includes(member.id)) return [member];
-      // It votes again only if the number of voters is odd then, even if an operator has added it.
+      // It is promoted again only if that makes the number of voters odd, even if an operator added
+      // it.
       const { isAdded: _, ...record } = member;
       return [{ ...record, promotable: true }];
     });

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { CopyLag } from "./copy-lag.ts";
 
-test("the lag counts only what has followed the copy that is being written", () => {
+test("the lag counts only what came after the copy being written", () => {
   const storage = { logBytes: 5_000 };
   const lag = new CopyLag({ storage, proposedBytesMax: 100, appliedBytesMax: 300 });
   const is = (): readonly boolean[] => [lag.isLong, lag.isTooLong];

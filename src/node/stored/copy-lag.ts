@@ -1,28 +1,25 @@
 /**
- * Measures what the copy of the state on this node's disk lacks while it is being written. Until it
- * is written, values that are overwritten stay in memory. So this bounds that memory.
+ * Measures how far the on-disk copy of the state lags while it is being written. Overwritten values
+ * stay in memory until the write completes, so limiting the lag bounds that memory.
  *
- * A leader proposes nothing while the log that has followed the copy is long. That is also enough
- * for members with disks as fast as the leader's. A member with a slower disk applies nothing while
- * it has applied too much since the copy was begun.
+ * A leader stops proposing while too much log has accumulated since the copy started, which also
+ * suffices for members whose disks are as fast as the leader's. A member with a slower disk stops
+ * applying once it has applied too much since the copy started.
  */
 import type { Storage } from "../../storage/storage.ts";
 
 export interface CopyLagOptions {
   readonly storage: Pick<Storage, "logBytes">;
-  /** How many bytes of log may follow before a leader proposes nothing more. */
+  /** Bytes of log that may accumulate before a leader stops proposing. */
   readonly proposedBytesMax: number;
-  /** How many bytes of entries may be applied. */
+  /** Bytes of entries that may be applied in the meantime. */
   readonly appliedBytesMax: number;
 }
 
 export class CopyLag {
   readonly #options: CopyLagOptions;
   #appliedBytes = 0;
-  /**
-   * How much was applied, and how long the log was, when the copy was begun. Infinity without a
-   * copy.
-   */
+  /** Applied bytes and log size when the copy started. Infinity if none is in progress. */
   #appliedBefore = Number.POSITIVE_INFINITY;
   #logBefore = Number.POSITIVE_INFINITY;
 
@@ -30,19 +27,19 @@ export class CopyLag {
     this.#options = options;
   }
 
-  /** A copy of the present state is begun. */
+  /** Called when a copy of the current state starts. */
   begin(): void {
     this.#appliedBefore = this.#appliedBytes;
     this.#logBefore = this.#options.storage.logBytes;
   }
 
-  /** The copy is written or was given up. */
+  /** Called when the copy completes or is aborted. */
   end(): void {
     this.#appliedBefore = Number.POSITIVE_INFINITY;
     this.#logBefore = Number.POSITIVE_INFINITY;
   }
 
-  /** An entry with this many bytes was applied. */
+  /** Records that an entry of this size was applied. */
   onApplied(bytes: number): void {
     this.#appliedBytes += bytes;
   }

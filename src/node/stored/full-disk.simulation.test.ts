@@ -1,6 +1,6 @@
 /**
- * Tests clusters whose disks are full or slow: which writes are refused, which go on, who leads,
- * and that all writes work again when there is space, without a restart.
+ * Tests clusters with full or slow disks: which writes are rejected, which continue, who leads, and
+ * that all writes resume without a restart once space is freed.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -27,7 +27,7 @@ async function fillDisk(engine: Engine, most = 500): Promise<EngineError<"NO_SPA
   return assert.fail("the disk does not fill up");
 }
 
-test("a single node on a full disk refuses only growth, and needs no restart when there is space again", async () => {
+test("a single node on a full disk rejects only growth, and needs no restart once space is freed", async () => {
   const cluster = await createTestCluster({ nodes: 1, seed: 2 });
   const engine = cluster.engine("n1");
   await engine.put("kept", "1");
@@ -60,7 +60,7 @@ test("a single node on a full disk refuses only growth, and needs no restart whe
 
 for (const isCompacted of [false, true]) {
   const what = isCompacted ? "and compacted, with a history that is kept for ever" : "with the history that is kept by default";
-  test(`a disk that a node has filled with its own data has space again after everything was deleted ${what}`, async () => {
+  test(`a disk filled with a node's own data regains space after everything is deleted ${what}`, async () => {
     const cluster = await createTestCluster({ nodes: 1, seed: 21, engine: isCompacted ? { history: "forever" } : {} });
     const engine = cluster.engine("n1");
     await engine.put("other", "1");
@@ -102,8 +102,8 @@ test("a node on a full disk keeps history that is only a small part of its files
 });
 
 for (const full of ["the leader", "a follower", "every member"] as const) {
-  test(`after everything was deleted there is space again on the full disk of ${full}`, async () => {
-    // With this seed, a follower once lagged by more than its reserve could take.
+  test(`deleting everything frees space on the full disk of ${full}`, async () => {
+    // With this seed, a follower once lagged by more than its reserve could absorb.
     const cluster = await createTestCluster({ seed: 29 });
     const leader = await cluster.leader();
     const follower = cluster.engines.find((one) => one !== leader)!;
@@ -125,7 +125,7 @@ for (const full of ["the leader", "a follower", "every member"] as const) {
   });
 }
 
-test("a node that has used up its reserve fails with an error, and has lost nothing when it opens again with space", async () => {
+test("a node that exhausts its reserve fails with an error, and has lost nothing when reopened with space", async () => {
   const cluster = await createTestCluster({ nodes: 1, seed: 4 });
   const engine = cluster.engine("n1");
   await cluster.clock.advance(2_000);
@@ -149,7 +149,7 @@ test("a node that has used up its reserve fails with an error, and has lost noth
   await cluster.close();
 });
 
-test("a leader whose disk is full hands over to a member that has space, and its own callers get an error", async () => {
+test("a leader with a full disk transfers leadership to a member with space, and its own callers get an error", async () => {
   const cluster = await createTestCluster({ seed: 11 });
   const before = await cluster.leader();
   await before.put("a", "1");
@@ -173,7 +173,7 @@ test("a leader whose disk is full hands over to a member that has space, and its
   await cluster.close();
 });
 
-test("if the disks of all members are full at once, deletions and votes go on", async () => {
+test("deletes and votes continue when all members' disks are full", async () => {
   const cluster = await createTestCluster({ seed: 13 });
   const first = await cluster.leader();
   for (let i = 0; i < 20; i++) await first.put(`k${i}`, VALUE);
@@ -198,7 +198,7 @@ test("if the disks of all members are full at once, deletions and votes go on", 
   await cluster.close();
 });
 
-test("if the disks of a majority are full and the leader's is not, growth is refused at once, and deletions and leases go on", async () => {
+test("if a majority's disks are full but the leader's is not, growth is rejected immediately while deletes and leases continue", async () => {
   const cluster = await createTestCluster({ seed: 31 });
   const leader = await cluster.leader();
   const followers = cluster.engines.filter((engine) => engine !== leader);
@@ -208,7 +208,7 @@ test("if the disks of a majority are full and the leader's is not, growth is ref
   for (const { name } of followers) cluster.disk(name, "full");
   const error = await fillDisk(leader);
   assert.ok(error.details.of === "disk" && !error.mayHaveApplied && error.details.used > 0);
-  // The callers of every member get the error, even if that member's own disk has space.
+  // Every member's callers get the error, even if that member's own disk has space.
   for (const engine of cluster.engines) {
     await until(cluster, `${engine.name} says so`, () => engine.state.kind === "full");
     await assert.rejects(engine.put("x", "1"), { code: "NO_SPACE", mayHaveApplied: false });
@@ -225,7 +225,7 @@ test("if the disks of a majority are full and the leader's is not, growth is ref
   await cluster.close();
 });
 
-test("if one follower's disk is full and the other follower is down, growth is refused until the other follower is back", async () => {
+test("if one follower's disk is full and the other is down, growth is rejected until the latter returns", async () => {
   const cluster = await createTestCluster({ seed: 37 });
   const leader = await cluster.leader();
   const [full, down] = cluster.engines.filter((engine) => engine !== leader) as [Engine, Engine];
@@ -244,7 +244,7 @@ test("if one follower's disk is full and the other follower is down, growth is r
   await cluster.close();
 });
 
-test("a follower whose disk is full uses no more than half of its reserve for growth, and catches up when it has space", async () => {
+test("a follower with a full disk uses at most half its reserve for growth, and catches up once it has space", async () => {
   const cluster = await createTestCluster({ seed: 17 });
   const leader = await cluster.leader();
   const follower = cluster.engines.find((one) => one !== leader)!;
@@ -261,7 +261,7 @@ test("a follower whose disk is full uses no more than half of its reserve for gr
   await cluster.close();
 });
 
-test("a leader whose disk does not answer for an election timeout hands over, without a campaign", async () => {
+test("a leader whose disk stalls for an election timeout transfers leadership without a campaign", async () => {
   const cluster = await createTestCluster({ seed: 19, engine: { electionTimeoutMs: 100, heartbeatMs: 10 } });
   const before = await cluster.leader();
   await before.put("a", "1");

@@ -1,19 +1,19 @@
 /**
- * Keeps a node working while its disk is full.
+ * Keeps a node operating while its disk is full.
  *
- * It tries for space every RETRY_MS, one slice at a time. From its leader it accepts only what the
- * log's reserve is meant for. It treats other messages as if they had never arrived, and the leader
- * sends them again.
+ * The node probes for space every RETRY_MS, one slice at a time. From its leader it accepts only
+ * what the log's reserve is meant for, and drops other messages as if they were lost, so that the
+ * leader resends them.
  *
- * If there is no space, the node frees some of its own. History goes first, even the history of the
- * present revision, if it is a large part of the files. Then the store and the log drop what is no
- * longer in the state. So if the disk is full of this node's own data, there will be space again
- * after callers have deleted something.
+ * If there is no space, the node reclaims some of its own. It first compacts history, up to and
+ * including the current revision, if history is a large part of the files. The store and the log
+ * then drop whatever is no longer in the state. A disk filled by this node's own data therefore
+ * recovers once callers delete something.
  *
- * While more than half of the reserve is left, everything is accepted. The disks of all members may
- * have filled up at the same time. Then the entries that are in their logs already must be written
- * before the deletions behind them can be. The other half is for votes, configurations, deletions,
- * compactions and leases.
+ * Everything is accepted while more than half of the reserve remains, because all members' disks
+ * may have filled up at once, and the entries already in their logs must be written before the
+ * deletions that follow them. The other half is for votes, configurations, deletions, compactions
+ * and leases.
  */
 import type { Message } from "../../core/raft/message.ts";
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
@@ -25,18 +25,18 @@ import type { OwnWrite } from "../context/replicated-state.ts";
 import type { Snapshots } from "./snapshots.ts";
 
 const RETRY_MS = 1_000;
-/** While files are freed, the node does not try for space, but for no longer than this. */
+/** Maximum time for which probing is suspended while files are being reclaimed. */
 const FREEING_MS_MAX = 10_000;
-/** The pause between two attempts to free files doubles up to this. */
+/** Maximum backoff between attempts to reclaim files. */
 const FREE_PAUSE_MS_MAX = 64_000;
-/** History is freed if it is more than this part of the files. */
+/** History is compacted if it exceeds this fraction of the files' size. */
 const HISTORY_SHARE = 1 / 64;
 const WRITE_TIMEOUT_MS = 10_000;
 
 export interface FullDiskOptions {
   readonly context: NodeContext;
   readonly snapshots: Pick<Snapshots, "isFreeing" | "freeDisk">;
-  /** Writes as callers do, through whichever member leads. */
+  /** Writes like any caller, through the current leader. */
   write(write: OwnWrite): void;
 }
 
@@ -45,7 +45,7 @@ export class FullDisk implements TurnPart {
   readonly #options: FullDiskOptions;
   #retryAt = Number.POSITIVE_INFINITY;
   #isRetrying = false;
-  /** The size of the reserve when the disk was found full. */
+  /** Size of the reserve when the disk was found to be full. */
   #reserveBytes = 0;
   #isCompacting = false;
   #freeAt = 0;
@@ -88,7 +88,7 @@ export class FullDisk implements TurnPart {
           this.#retryAt = found + (more ? 0 : RETRY_MS);
           if (!more) this.#free(found);
         }),
-      () => {}, // The storage reports its own failures.
+      () => {}, // Storage reports its own failures.
     );
   }
 
@@ -118,7 +118,7 @@ export class FullDisk implements TurnPart {
     this.#options.write({ record, commands, timeoutMs: WRITE_TIMEOUT_MS, done: end, failed: end });
   }
 
-  /** Tells whether a message may go to Raft. */
+  /** Returns whether a message may be passed to Raft. */
   takes(message: Message): boolean {
     const { storage } = this.#context;
     if (!storage.full || message.kind !== "AppendEntries") return true;

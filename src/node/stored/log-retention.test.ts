@@ -1,4 +1,4 @@
-/** These tests show for which followers a leader keeps its log. Each entry has one byte, and the limit is 100. */
+/** Tests which followers a leader retains its log for. Each entry is one byte, and the limit is 100. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { LogRetention } from "./log-retention.ts";
@@ -9,7 +9,7 @@ class Leader {
   oldLogBytes = 0;
   readonly retention = new LogRetention(this);
 
-  /** Names the state up to `index`, and discards the log. Returns the last entry that is gone. */
+  /** References the stored state at `index` and discards the log. Returns the last discarded index. */
   name(index: number, matchIndexes: Readonly<Record<string, number>>): number {
     this.lastIndex = index;
     this.oldLogBytes = index - this.firstIndex + 1;
@@ -19,14 +19,14 @@ class Leader {
   }
 }
 
-test("the log is kept for a follower that stands still, but only up to twice its limit", () => {
+test("the log is retained for a stalled follower, but only up to twice its limit", () => {
   const leader = new Leader();
   assert.equal(leader.name(100, { a: 50, b: 100 }), 50);
   assert.equal(leader.name(250, { a: 50, b: 240 }), 50);
   assert.equal(leader.name(300, { a: 50, b: 210 }), 210);
 });
 
-test("after a long snapshot, a follower may lag by twice what was written meanwhile", () => {
+test("after a long snapshot transfer, a follower may lag by twice what was written meanwhile", () => {
   const leader = new Leader();
   leader.lastIndex = 500;
   leader.retention.onInstalled("a", 10);

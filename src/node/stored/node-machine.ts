@@ -1,6 +1,6 @@
 /**
- * Builds the state machine of a node, together with the table that holds its data in memory. The
- * machine begins empty, from the store that the log names, or from a snapshot stream.
+ * Builds a node's state machine and the table that holds its data in memory: empty, from the store
+ * that the log references, or from a snapshot stream.
  */
 import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { SnapshotFault, SnapshotRestoring } from "../../core/kv/snapshots/restoring.ts";
@@ -17,8 +17,8 @@ export interface NodeMachine {
   readonly kv: KvMachine;
   readonly table: PackedTable;
   /**
-   * Describes what the store holds. It is set only if the machine was built from records, and the
-   * node goes on writing to that store.
+   * What the store holds. Set only if the machine was built from records and the node keeps writing
+   * to that store.
    */
   readonly stored?: StoredSoFar | undefined;
 }
@@ -27,18 +27,17 @@ function newTable(random: Random): PackedTable {
   return createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
 }
 
-/** Returns an empty state. It is the state right after a cluster was founded. */
+/** Returns the empty state of a newly bootstrapped cluster. */
 export function createMachine(random: Random): NodeMachine {
   const table = newTable(random);
-  // Every member begins with the same bounds of history. A leader's own bounds come through the
-  // log.
+  // Every member starts with the same history limits. A leader sets its own through the log.
   const kv = new KvMachine({ table, applied: { index: 1, term: 1, clockMs: 0 } });
   return { kv, table };
 }
 
 /**
- * Returns the state that a node starts from. Rejects with CORRUPT or INCOMPATIBLE if the store that
- * the log names cannot be read.
+ * Returns a node's initial state. Rejects with CORRUPT or INCOMPATIBLE if the store that the log
+ * references is unreadable.
  */
 export async function restoreMachine(
   { store }: Storage,
@@ -77,7 +76,7 @@ export class MachineRestoring implements StateRestoring {
     return undefined;
   }
 
-  /** The new state. It can be read only after finish() has found nothing wrong. */
+  /** The new state. Available only after finish() has succeeded. */
   get machine(): NodeMachine {
     assertInvariant(this.#kv !== undefined, "a state is used once it is whole");
     return { kv: this.#kv, table: this.#table };

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { PlacesInRevision } from "./places-in-revision.ts";
 
-test("the places are the same as in a map after growth, deletion and shrinking", () => {
+test("positions match a Map after growth, deletion and shrinking", () => {
   const places = new PlacesInRevision();
   const model = new Map<number, number>();
   let state = 7;

@@ -1,26 +1,26 @@
 /**
- * Remembers the place of a record among the records of the same revision. The place is the second
- * half of the record's key in the store. Most revisions have one record. Its place is 0, and that
- * costs no memory here. Every other record takes about ten bytes.
+ * Tracks each record's position within its revision, which is the second half of its key in the
+ * store. Most revisions have a single record, at position 0, which takes no memory here. Every
+ * other record takes about ten bytes.
  *
- * The places are in hash maps with open addressing, from references to numbers. There are many
- * maps, so that no map is large when it has to grow.
+ * Positions are kept in open-addressing hash maps keyed by reference, sharded so that no single
+ * resize is large.
  */
 import { assertInvariant } from "../../errors.ts";
 
 const SLOTS_MIN = 64;
 const MAPS_LOG2 = 8;
 
-/** Each store has one such object. */
+/** One per store. */
 export class PlacesInRevision {
   readonly #maps: PlaceMap[] = Array.from({ length: 1 << MAPS_LOG2 }, () => new PlaceMap());
 
-  /** Returns 0 if no place was set. */
+  /** Returns 0 if no position was set. */
   get(ref: number): number {
     return this.#mapOf(ref).get(ref);
   }
 
-  /** Sets the place of a record. Place 0 is the same as no place. */
+  /** Sets a record's position. Position 0 is equivalent to none. */
   set(ref: number, place: number): void {
     this.#mapOf(ref).set(ref, place);
   }
@@ -62,8 +62,8 @@ class PlaceMap {
     let hole = this.#slotOf(ref);
     if (this.#refs[hole] !== ref) return;
     this.#count--;
-    // Later records may have been moved on because this slot was taken. They move back now, because
-    // a search ends at the first empty slot.
+    // Backward-shift deletion: move back the entries that probed past this slot, because a lookup
+    // stops at the first empty one.
     for (let at = (hole + 1) & mask; this.#refs[at] !== 0; at = (at + 1) & mask) {
       const home = this.#home(this.#refs[at]!);
       if (((at - home) & mask) < ((at - hole) & mask)) continue;

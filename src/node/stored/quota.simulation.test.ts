@@ -1,6 +1,6 @@
 /**
- * Tests the quotas on bytes and keys as callers see them. A refused write gets a typed error and
- * changes nothing. Writes work again when there is space.
+ * Tests the byte and key quotas from the caller's side. A rejected write gets a typed error and
+ * changes nothing, and writes resume once space is freed.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -12,7 +12,7 @@ import { LocalCluster } from "../test/local-cluster.ts";
 const MIB = 1 << 20;
 const VALUE = "v".repeat(20_000);
 
-/** Puts keys of about 20 kB until one is refused. Returns how many were written, and the error. */
+/** Puts keys of about 20 kB until one is rejected. Returns the number written and the error. */
 async function fill(engine: Engine, prefix: string, most = 2_000): Promise<{ taken: number; refusal: EngineError<"NO_SPACE"> }> {
   for (let taken = 0; taken < most; taken++) {
     try {
@@ -31,7 +31,7 @@ async function until(cluster: TestCluster, holds: () => boolean): Promise<void> 
 }
 
 for (const who of ["the leader", "a follower"] as const) {
-  test(`growth above the quota is refused through ${who}, other calls go on, and growth works again when there is space`, async () => {
+  test(`growth above the quota is rejected through ${who} until space is freed, while other calls continue`, async () => {
     const cluster = await createTestCluster({ seed: 7, engine: { limits: { dataBytesMax: 2 * MIB } } });
     const leader = await cluster.leader();
     const engine = who === "the leader" ? leader : cluster.engines.find((one) => one !== leader)!;
@@ -50,7 +50,7 @@ for (const who of ["the leader", "a follower"] as const) {
     await assert.rejects(engine.put("k/0", "shorter"), { code: "NO_SPACE", mayHaveApplied: false });
     await assert.rejects(engine.compareAndSwap("k/0", VALUE, "other"), { code: "NO_SPACE" });
 
-    // These calls are made in one tick, and each gets its own answer.
+    // These calls share one event-loop tick, but each gets its own result.
     const mixed = await Promise.allSettled([
       engine.put("x", "1"),
       engine.delete("k/0"),
@@ -64,8 +64,7 @@ for (const who of ["the leader", "a follower"] as const) {
     assert.equal(await engine.get("x"), undefined);
     assert.equal(await engine.get("k/0"), undefined);
 
-    // A deletion alone frees nothing, because history keeps the data. So history is compacted
-    // early.
+    // A delete alone frees nothing because history retains the data, so history is compacted early.
     assert.equal((await engine.delete({ prefix: "k/" })).deleted, taken - 1);
     await until(cluster, () => engine.state.kind === "ready" && leader.state.kind === "ready");
     const again = await fill(engine, "again/");
@@ -74,7 +73,7 @@ for (const who of ["the leader", "a follower"] as const) {
   });
 }
 
-test("after a large write was refused, smaller writes are refused too, until there is space for the large one", async () => {
+test("once a large write is rejected, smaller ones are too, until the large one would fit", async () => {
   const cluster = await createTestCluster({ nodes: 1, seed: 11, engine: { limits: { dataBytesMax: 2 * MIB } } });
   const engine = cluster.engine("n1");
   const large = "v".repeat(300_000);
@@ -92,7 +91,7 @@ test("after a large write was refused, smaller writes are refused too, until the
   await cluster.close();
 });
 
-test("a follower that has refused a large write accepts it after a deletion, before the leader compacts history", async () => {
+test("a follower that rejected a large write accepts it after a delete, before the leader compacts history", async () => {
   const cluster = await createTestCluster({ seed: 13, engine: { limits: { dataBytesMax: 2 * MIB } } });
   const leader = await cluster.leader();
   const follower = cluster.engines.find((engine) => engine !== leader)!;
@@ -106,7 +105,7 @@ test("a follower that has refused a large write accepts it after a deletion, bef
   await cluster.close();
 });
 
-test("a nearly empty node accepts other writes after it has refused one that is larger than the whole quota", async () => {
+test("a nearly empty node accepts other writes after rejecting one larger than the whole quota", async () => {
   const cluster = await createTestCluster({ nodes: 1, seed: 12, engine: { limits: { dataBytesMax: MIB } } });
   const engine = cluster.engine("n1");
   await engine.put("a", "1");
@@ -116,7 +115,7 @@ test("a nearly empty node accepts other writes after it has refused one that is 
   await cluster.close();
 });
 
-test("history is compacted early, so that a key can be overwritten without end", async () => {
+test("history is compacted early, so a key can be overwritten indefinitely", async () => {
   const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { limits: { dataBytesMax: 2 * MIB } } });
   const engine = cluster.engine("n1");
   for (let round = 0; round < 30; round++)
@@ -126,7 +125,7 @@ test("history is compacted early, so that a key can be overwritten without end",
   await cluster.close();
 });
 
-test("history is compacted early if it has any bound, and history that is kept for ever fills the quota", async () => {
+test("bounded history is compacted early, and history kept forever fills the quota", async () => {
   for (const history of [{ ms: Number.POSITIVE_INFINITY, revisionsMax: 100_000 }, "forever"] as const) {
     const cluster = await createTestCluster({ nodes: 1, seed: 3, engine: { history, limits: { dataBytesMax: 2 * MIB } } });
     const engine = cluster.engine("n1");
@@ -140,7 +139,7 @@ test("history is compacted early if it has any bound, and history that is kept f
   }
 });
 
-test("a put that keeps a large value is refused if there is no space for that value, although the put itself is small", async () => {
+test("a small put that keeps a large value is rejected if that value does not fit", async () => {
   const cluster = await createTestCluster({
     nodes: 1,
     seed: 3,
@@ -158,7 +157,7 @@ test("a put that keeps a large value is refused if there is no space for that va
   await cluster.close();
 });
 
-test("many writes at once do not exceed the quota", async () => {
+test("concurrent writes do not exceed the quota", async () => {
   const cluster = await createTestCluster({ seed: 5, engine: { limits: { dataBytesMax: 2 * MIB } } });
   const leader = await cluster.leader();
   const results = await Promise.allSettled(
@@ -176,7 +175,7 @@ test("many writes at once do not exceed the quota", async () => {
   await cluster.close();
 });
 
-test("new keys are refused above keysMax, and are accepted again when there are fewer keys", async () => {
+test("new keys are rejected above keysMax, and accepted again once there are fewer", async () => {
   const cluster = await createTestCluster({ seed: 9, engine: { limits: { keysMax: 100 } } });
   const leader = await cluster.leader();
   const results: PromiseSettledResult<unknown>[] = [];
@@ -191,7 +190,7 @@ test("new keys are refused above keysMax, and are accepted again when there are 
   await cluster.close();
 });
 
-test("a leader applies its own smaller quota to the writes that a follower with a larger quota forwards", async () => {
+test("a leader enforces its own smaller quota on writes forwarded by a follower with a larger one", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   try {
     const sizes: Record<string, number> = { n1: 2 * MIB, n2: 64 * MIB, n3: 64 * MIB };
@@ -212,7 +211,7 @@ test("a leader applies its own smaller quota to the writes that a follower with 
         ["rejected", "fulfilled"],
       );
     } else {
-      // A member that does not lead judges the writes of its own callers.
+      // A follower checks its own callers' writes.
       const { refusal } = await fill(small, "k/");
       assert.equal(refusal.details.max, 2 * MIB);
       await first.put("more", VALUE);

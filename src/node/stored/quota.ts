@@ -1,14 +1,14 @@
 /**
- * Judges whether there is space for more data. Two things count: the quota on logical bytes and
- * keys, history included (docs/formats.md), and this node's disk. A leader judges everything that
- * it proposes, by its own limits, and counts what is still on its way. Every other node judges what
- * its own callers write. A write that finds no space is refused with a typed error, and nothing is
- * changed. Writes that do not make the data grow always pass.
+ * Decides whether there is space for more data, under both the quota on logical bytes and keys,
+ * including history (docs/formats.md), and this node's disk. A leader checks everything that it
+ * proposes against its own limits, counting in-flight entries. Other nodes check their own callers'
+ * writes. A write that does not fit is rejected with a typed error and has no effect. Writes that
+ * do not grow the data always pass.
  *
- * Refusing begins with the first write that finds no space. It ends when that write would find
- * space and the data are below RESUME of the limit. So it does not flicker. Before anything is
- * refused, a leader compacts history early, unless history is kept "forever". The bounds that no
- * member may ever exceed are part of the state, and are checked when entries are applied.
+ * Rejection starts with the first write that does not fit, and ends once that write would fit and
+ * usage is below RESUME of the limit. This hysteresis prevents flapping. Before rejecting anything,
+ * a leader compacts history early unless it is kept "forever". The hard limits that no member may
+ * exceed are part of the state and are enforced at apply time.
  */
 import { EngineError, noSpace } from "../../errors.ts";
 import type { GrowthCost } from "../../core/kv/commands/growth-cost.ts";
@@ -18,20 +18,17 @@ import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
 
-/** Growth is allowed again below this part of a limit. */
+/** Fraction of a limit below which growth is allowed again. */
 const RESUME = 0.95;
 /**
- * History is compacted early when the data are above COMPACT_ABOVE of the quota. The aim is
- * COMPACT_TO. It is not done if less than COMPACT_LEAST would be freed.
+ * Early compaction starts above COMPACT_ABOVE of the quota and aims for COMPACT_TO. It is skipped
+ * if it would free less than COMPACT_LEAST.
  */
 const COMPACT_ABOVE = 0.9;
 const COMPACT_TO = 0.8;
 const COMPACT_LEAST = 1 / 64;
 
-/**
- * The growth that an entry on its way through this leader's log will cause. A compaction has
- * negative bytes.
- */
+/** The growth that an in-flight entry in this leader's log will cause. A compaction has negative bytes. */
 interface ProposedGrowth {
   readonly index: number;
   readonly bytes: number;
@@ -39,14 +36,14 @@ interface ProposedGrowth {
 }
 
 /**
- * Describes the space on the members' disks. `usedBytes` is set while no majority has space,
- * whatever this node's own disk has.
+ * Disk space across the members. `usedBytes` is set while no quorum has space, regardless of the
+ * local disk.
  */
 export interface MemberDisks {
   readonly usedBytes: number | undefined;
-  /** The other members that have no space. */
+  /** Peers that are out of space. */
   readonly others: readonly string[];
-  /** While this is true, the node reports it to the other members. */
+  /** Reported to the other members while true. */
   isOverQuota: boolean;
 }
 
@@ -54,21 +51,21 @@ export class Quota implements TurnPart {
   readonly #context: NodeContext;
   readonly #disks: MemberDisks;
   /**
-   * Says which quota has refused a write last, while that still holds. `room` is how many bytes or
-   * keys must be free before it ends.
+   * The quota that last rejected a write, while it is still exceeded. `room` is the bytes or keys
+   * that must be free to clear it.
    */
   #over: { readonly of: "quota" | "keys"; readonly room: number } | undefined;
   /**
-   * Entries that this leader has proposed in its term and that are not applied yet. The bytes that
-   * a leader may have uncommitted bound this list.
+   * Unapplied entries that this leader proposed in its term. Bounded by the leader's limit on
+   * uncommitted bytes.
    */
   #proposed: ProposedGrowth[] = [];
   #proposedBytes = 0;
   #proposedKeys = 0;
   #term = 0;
-  /** The batch that was judged last. Its cost is needed again when it is proposed. */
+  /** The last batch checked, whose cost is needed again when it is proposed. */
   #judged: { readonly record: Uint8Array; readonly cost: GrowthCost } | undefined;
-  /** The place of the last early compaction in the log. */
+  /** Log index of the last early compaction. */
   #compactionIndex = 0;
 
   constructor(context: NodeContext, disks: MemberDisks) {
@@ -76,7 +73,7 @@ export class Quota implements TurnPart {
     this.#disks = disks;
   }
 
-  /** The reason why growth is refused now, or undefined. */
+  /** Why growth is currently rejected, or undefined. */
   get refusal(): SpaceRefusal | undefined {
     const { storage } = this.#context;
     const used = storage.full ? storage.diskBytes : this.#disks.usedBytes;
@@ -84,20 +81,20 @@ export class Quota implements TurnPart {
     return this.#over === undefined ? undefined : this.#overBy(this.#over.of);
   }
 
-  /** The other members that have no space. */
+  /** Peers that are out of space. */
   get fullMembers(): readonly string[] {
     return this.#disks.others;
   }
 
-  /** Makes the error for a caller whose write finds no space. */
+  /** Creates the error for a write that does not fit. */
   error(): EngineError {
     const { of, used, max } = this.refusal ?? this.#overBy("quota");
     return noSpace(of, used, max);
   }
 
   /**
-   * Tells which commands of a batch find no space. This costs next to nothing while there is
-   * plenty. It may compact history first, to make space for the batch.
+   * Returns which of a batch's commands do not fit. Very cheap while space is plentiful. May first
+   * compact history to make space for the batch.
    */
   shortOf(record: Uint8Array, commands: number): "none" | "some" | "all" {
     const { state, options, storage, raft } = this.#context;
@@ -107,7 +104,7 @@ export class Quota implements TurnPart {
     const keys = state.keys + this.#proposedKeys + added;
     if (keys <= options.keysMax && this.#over === undefined && !isDiskFull) {
       if (this.#bytes + cost <= options.dataBytesMax) return "none";
-      // A leader frees history for the write. Another member leaves that to its leader.
+      // A leader frees history for the write. Other members leave that to the leader.
       if (raft?.role === "leader") this.#compact(raft, cost);
       else if (!this.#keepsHistory && state.usedBytes - state.historyBytes + cost <= options.dataBytesMax) return "none";
     }
@@ -122,14 +119,14 @@ export class Quota implements TurnPart {
   }
 
   /**
-   * Returns the batch with refusals in place of the commands that find no space. Undefined if the
-   * state knows no refusals.
+   * Returns the batch with rejections in place of the commands that do not fit, or undefined if the
+   * state has no such rejections.
    */
   withoutGrowth(record: Uint8Array, commands: number): Uint8Array | undefined {
     return this.#context.state.withoutGrowth(record, commands, this.refusal ?? this.#overBy("quota"));
   }
 
-  /** This leader has proposed a batch. */
+  /** Records a batch that this leader has proposed. */
   onProposed(index: number, record: Uint8Array, commands: number): void {
     const judged = this.#judged;
     this.#judged = undefined;
@@ -145,7 +142,7 @@ export class Quota implements TurnPart {
     return Number.POSITIVE_INFINITY;
   }
 
-  /** Runs after applying. Entries that were applied are not on their way any more. */
+  /** Runs after applying, so that applied entries no longer count as in flight. */
   poll(raft: Raft): void {
     const { state, options } = this.#context;
     if (raft.role !== "leader") this.#forget();
@@ -153,7 +150,8 @@ export class Quota implements TurnPart {
     this.#settle(state.appliedIndex);
     const over = this.#over;
     if (over !== undefined) {
-      // A leader frees history when a write needs its space. So other members need not wait for it.
+      // The leader frees history when a write needs the space, so other members need not wait for
+      // that.
       const bytes = raft.role === "leader" || this.#keepsHistory ? this.#bytes : state.usedBytes - state.historyBytes;
       const [used, max] =
         over.of === "quota" ? [bytes, options.dataBytesMax] : [state.keys + this.#proposedKeys, options.keysMax];
@@ -164,19 +162,19 @@ export class Quota implements TurnPart {
     if (raft.role === "leader" && this.#bytes + wanted > options.dataBytesMax * COMPACT_ABOVE) this.#compact(raft, wanted);
   }
 
-  /** Tells whether history has no bounds, so that only its owner compacts it. */
+  /** Whether history is unlimited, and so only compacted manually. */
   get #keepsHistory(): boolean {
     const { historyMs, historyRevisionsMax, historyBytesMax } = this.#context.options;
     const all = Number.MAX_SAFE_INTEGER;
     return historyMs === Number.POSITIVE_INFINITY && historyRevisionsMax === all && historyBytesMax === all;
   }
 
-  /** Logical bytes, together with those that are on their way. */
+  /** Logical bytes, including in-flight entries. */
   get #bytes(): number {
     return this.#context.state.usedBytes + this.#proposedBytes;
   }
 
-  /** Proposes a compaction. There is one under way at a time. */
+  /** Proposes a compaction. At most one is in flight. */
   #compact(raft: Raft, extra: number): void {
     const { state, options, identity, bootId } = this.#context;
     const { dataBytesMax } = options;
@@ -185,7 +183,7 @@ export class Quota implements TurnPart {
     const wanted = this.#bytes + extra - dataBytesMax * COMPACT_TO;
     const batch = state.compaction(wanted);
     if (batch === undefined) return;
-    // Sequence 0 says that no call waits for this batch.
+    // Sequence 0 means that no call is waiting for this batch.
     writeBatchHeader(batch.record, { origin: identity.memberId, bootId, sequence: 0, commands: batch.commands });
     const entry = raft.propose(batch.record, "command");
     if (entry === undefined) return;
@@ -200,7 +198,7 @@ export class Quota implements TurnPart {
       : { of, used: state.usedBytes, max: options.dataBytesMax };
   }
 
-  /** Entries that earlier terms left in this log may still be applied. */
+  /** Entries left in this log by earlier terms may still be applied. */
   #lead(raft: Raft): void {
     this.#forget();
     this.#term = raft.term;
@@ -232,8 +230,8 @@ export class Quota implements TurnPart {
 }
 
 /**
- * Returns how much must be free before growth is allowed again. That is enough for the refused
- * write, but no more than half of the limit, because a single write may need more than that.
+ * Returns how much must be free before growth is allowed again: enough for the rejected write, but
+ * at most half the limit, since a single write may need more than that.
  */
 function roomFor(refused: number, max: number): number {
   return Math.max(max * (1 - RESUME), Math.min(refused, max / 2));

@@ -1,7 +1,7 @@
 /**
- * Writes images of this node's state to its disk (Raft 7). An image is streamed to a new store, a
- * slice at a time, while writes go on. It has the state as it was when the image was begun. Then
- * the log before it is discarded, except for entries that a follower still needs.
+ * Writes snapshots of this node's state to disk (Raft 7). A snapshot captures the state at the time
+ * it starts, and is streamed to a new store in slices while writes continue. The preceding log is
+ * then discarded, except for entries that a follower still needs.
  */
 import { ImageWriter } from "../../storage/image.ts";
 import type { SnapshotSource } from "../context/replicated-state.ts";
@@ -10,7 +10,7 @@ import { EngineError } from "../../errors.ts";
 import type { Storage } from "../../storage/storage.ts";
 import type { CopyLag } from "./copy-lag.ts";
 
-/** The pause after a snapshot that has failed, for example because the disk was full. */
+/** Retry delay after a failed snapshot, for example on a full disk. */
 const RETRY_MS = 5_000;
 
 export interface SnapshotMakerOptions {
@@ -19,16 +19,16 @@ export interface SnapshotMakerOptions {
   readonly lag?: CopyLag | undefined;
   now(): number;
   /**
-   * Returns the state as it is now, between two entries, and its place in the log. Returns
-   * undefined if no image can be made now.
+   * Returns the current state, between entries, and its log position. Returns undefined if no
+   * snapshot can be taken now.
    */
   begin(): { readonly meta: SnapshotMeta; readonly source: SnapshotSource } | undefined;
-  /** Returns true if this member's own disk has the log up to this index. */
+  /** Returns whether the log is durable locally through this index. */
   isPersisted(index: number): boolean;
   /** Returns the index up to which the log may be discarded after this snapshot. */
   discardable(lastIncludedIndex: number): number;
   onDiscarded(): void;
-  /** Lets the node do its other work for one turn. */
+  /** Yields to the node's other work for one iteration. */
   pause(): Promise<void>;
   onDone(): void;
 }
@@ -38,7 +38,7 @@ export class SnapshotMaker {
   #running = false;
   #stopped = false;
   #lastBytes = 0;
-  /** After a snapshot has failed, no other one begins before this time. */
+  /** Earliest start of the next snapshot after a failure. */
   #notBefore = Number.NEGATIVE_INFINITY;
 
   constructor(options: SnapshotMakerOptions) {
@@ -49,7 +49,7 @@ export class SnapshotMaker {
     return this.#running;
   }
 
-  /** The length of the log at which the next image is made. A large state makes it longer. */
+  /** The log size that triggers the next snapshot, which grows with the state. */
   get logBytesMax(): number {
     return Math.max(this.#options.logBytesMin, this.#lastBytes);
   }
@@ -58,7 +58,7 @@ export class SnapshotMaker {
     this.#stopped = true;
   }
 
-  /** Runs once in each turn of the node. */
+  /** Called once per iteration. */
   poll(): void {
     if (this.#running || this.#stopped || this.#options.now() < this.#notBefore) return;
     if (this.#options.storage.logBytes <= this.logBytesMax) return;
@@ -69,8 +69,8 @@ export class SnapshotMaker {
     this.#make(begun).then(
       () => this.#end(),
       () => {
-        // The storage reports its own failures. If the disk is full, the snapshot is given up and
-        // the log goes on.
+        // Storage reports its own failures. On a full disk, the snapshot is abandoned and the log
+        // keeps growing.
         this.#notBefore = this.#options.now() + RETRY_MS;
         this.#end();
       },
@@ -91,8 +91,8 @@ export class SnapshotMaker {
         await this.#options.pause();
         if (this.#stopped) throw new EngineError("CLOSED", "the node stops", {});
       });
-      // Other members may have committed entries that this member's own disk does not have yet. The
-      // log must have the entry at which the image ends.
+      // Other members may have committed entries that are not yet durable here, and the log must
+      // contain the snapshot's last entry.
       if (!this.#options.isPersisted(meta.lastIncludedIndex)) return;
       await writer.commit({ resetLog: false });
       this.#lastBytes = writer.bytes;

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SnapshotPace } from "./snapshot-pace.ts";
 
-/** Returns how many seconds a stream takes whose link carries 250 MB a second. */
+/** Returns the duration in seconds of a stream over a 250 MB/s connection. */
 function secondsFor(bytes: number, lastIndexAt: (now: number) => number): number {
   const pace = new SnapshotPace();
   let now = 0;
@@ -13,7 +13,7 @@ function secondsFor(bytes: number, lastIndexAt: (now: number) => number): number
   return now / 1_000;
 }
 
-test("only a large snapshot is slowed down, and only while the log grows", () => {
+test("only a large snapshot is throttled, and only while the log is growing", () => {
   const [idle, busy] = [(): number => 7, (now: number): number => now];
   assert.equal(secondsFor(1e9, idle), 4);
   assert.equal(secondsFor(50e6, busy), 0.2);

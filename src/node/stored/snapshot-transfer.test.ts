@@ -23,7 +23,7 @@ async function foundedStorage(): Promise<Storage> {
   return storage;
 }
 
-test("a receiver builds a state from the chunks, and installs it after the sink has named it", async () => {
+test("a receiver builds a state from chunks and installs it once the sink references it", async () => {
   const storage = await foundedStorage();
   const chunks: Uint8Array[] = [];
   const outcomes: string[] = [];
@@ -43,7 +43,7 @@ test("a receiver builds a state from the chunks, and installs it after the sink 
     onInstalled: () => outcomes.push("in place"),
     onGivenUp: (reason) => outcomes.push(reason),
   });
-  // The second chunk comes too early, and is sent again at the end.
+  // The second chunk arrives too early and is resent at the end.
   for (const [offset, length] of [
     [0, 10],
     [20, 0],
@@ -57,7 +57,7 @@ test("a receiver builds a state from the chunks, and installs it after the sink 
   assert.equal(storage.store!.header!.pageBytes, 20);
 });
 
-test("a sender goes back to the last acknowledged byte, and gives up if the receiver was restarted and has nothing", async () => {
+test("a sender rewinds to the last acknowledged byte, and aborts if the receiver restarted with nothing", async () => {
   const chunks: string[] = [];
   let left = 6;
   let cancelled = 0;
@@ -100,7 +100,7 @@ test("a sender goes back to the last acknowledged byte, and gives up if the rece
   assert.deepEqual([outcomes, cancelled], [[false], 1]);
 });
 
-test("the node's turns go on while an image is made, even if a slice is empty or a write ends at once", async () => {
+test("the node keeps iterating while a snapshot is written, even if a slice is empty or a write completes immediately", async () => {
   const storage = await foundedStorage();
   await storage.append({ vote: undefined, entries: [entry(2, 1)] });
   let turns = 0;

@@ -1,11 +1,11 @@
 /**
- * Sends a snapshot to a follower that needs entries which the log no longer has (Raft 7).
+ * Transfers a snapshot to a follower that needs entries no longer in the log (Raft 7).
  *
- * The sender streams the snapshot over a link of its own. If the stream stalls, the sender goes
- * back to the last byte that was acknowledged. So a lost link costs little.
+ * The sender streams the snapshot over a dedicated connection. If the stream stalls, it resumes
+ * from the last acknowledged byte, so a dropped connection costs little.
  *
- * The receiver builds the new state from the stream and writes it to a new store on its disk. The
- * new state replaces the old one after the log has named the new store.
+ * The receiver builds the new state from the stream and writes it to a new store on disk. The new
+ * state replaces the old one once the log references that store.
  */
 import type { StateRestoring } from "../context/replicated-state.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -22,7 +22,7 @@ import {
 import { SnapshotPace } from "./snapshot-pace.ts";
 import type { StateStream } from "./state-stream.ts";
 
-/** The greatest number of bytes that are sent and not acknowledged yet. */
+/** Maximum number of unacknowledged bytes in flight. */
 const WINDOW_BYTES = 2 << 20;
 
 export interface SnapshotSenderOptions {
@@ -31,7 +31,7 @@ export interface SnapshotSenderOptions {
   readonly transfer: number;
   readonly stream: StateStream;
   readonly stallMs: number;
-  /** The sender gives up after this time without progress. */
+  /** The sender aborts after this long without progress. */
   readonly giveUpMs: number;
   send(lane: "urgent" | "snapshot", frame: readonly Uint8Array[]): boolean;
   onDone(installed: boolean): void;
@@ -43,7 +43,7 @@ export class SnapshotSender {
   #sent = 0;
   #acked = 0;
   #begun = false;
-  /** It is true after the empty chunk was sent that marks the end. */
+  /** Whether the empty end-of-stream chunk has been sent. */
   #endSent = false;
   #reading = false;
   #done = false;
@@ -60,17 +60,14 @@ export class SnapshotSender {
     return this.#options.transfer;
   }
 
-  /**
-   * The index of the last entry that the snapshot contains. The receiver will need the log from
-   * there on.
-   */
+  /** Index of the snapshot's last entry. The receiver needs the log from there on. */
   get lastIncludedIndex(): number {
     return this.#options.stream.meta.lastIncludedIndex;
   }
 
   /**
-   * Runs once in each turn of the node. Returns the time at which it must run again at the latest.
-   * `lastIndex` is that of the log, and shows whether clients write.
+   * Called once per iteration. Returns the latest time for the next call. `lastIndex` is the log's
+   * last index, which shows whether clients are writing.
    */
   poll(now: number, lastIndex = 0): number {
     if (this.#done) return Number.POSITIVE_INFINITY;
@@ -121,8 +118,7 @@ export class SnapshotSender {
       this.#progressAt = now;
       this.#retryAt = now + this.#options.stallMs;
     }
-    // The receiver was restarted and has lost what it had received. Raft will ask for another
-    // snapshot.
+    // The receiver restarted and lost its progress. Raft will request another snapshot.
     if (ack.received === 0 && this.#acked > 0) return this.stop(false);
     if (ack.received > this.#acked) {
       this.#acked = ack.received;
@@ -142,21 +138,21 @@ export class SnapshotSender {
   }
 }
 
-/** Keeps a state that is being received. */
+/** Persists an incoming snapshot. */
 export interface SnapshotSink<Restoring extends StateRestoring> {
-  /** Writes the next piece of the stream. Only one call may be under way at a time. */
+  /** Writes the next chunk of the stream. Calls must not overlap. */
   write(bytes: Uint8Array): Promise<void>;
   /**
-   * Writes the restored state to where commit() can name it. It runs after the whole stream was
-   * received. `onProgress` is called after each slice.
+   * Writes the restored state so that commit() can reference it. Called after the entire stream has
+   * been received. `onProgress` is called after each slice.
    */
   prepare?(restoring: Restoring, onProgress: () => void): Promise<void>;
   /**
-   * Makes the log name the new state. From then on, recovery starts from it. `resetLog` has the
-   * same meaning as in StateStore.name().
+   * Makes the log reference the new state, from which recovery then starts. See StateStore.name()
+   * for `resetLog`.
    */
   commit(options: { readonly resetLog: boolean }): Promise<void>;
-  /** Removes what was written. It does nothing after commit(). */
+  /** Removes what was written. No-op after commit(). */
   abandon(): Promise<void>;
 }
 
@@ -167,8 +163,8 @@ export interface SnapshotReceiverOptions<Restoring extends StateRestoring> {
   readonly restoring: Restoring;
   ack(frame: readonly Uint8Array[]): void;
   /**
-   * Runs when the whole snapshot was received and verified, just before the log names it. Returns
-   * whether the log must be reset too, or undefined if the snapshot is no longer wanted.
+   * Called once the snapshot is received and verified, just before the log references it. Returns
+   * whether the log must also be reset, or undefined if the snapshot is no longer needed.
    */
   onComplete(): { readonly resetLog: boolean } | undefined;
   onInstalled(meta: SnapshotMeta, resetLog: boolean, restoring: Restoring): void;
@@ -176,26 +172,21 @@ export interface SnapshotReceiverOptions<Restoring extends StateRestoring> {
 }
 
 /**
- * Receives one snapshot. It ignores chunks that are not the next one. Its acknowledgements say how
- * many bytes it has, and the sender goes on from there.
+ * Receives one snapshot, ignoring out-of-order chunks. Its acknowledgments carry the byte count
+ * from which the sender continues.
  */
 export class SnapshotReceiver<Restoring extends StateRestoring> {
   readonly #options: SnapshotReceiverOptions<Restoring>;
   readonly #queue: Uint8Array[] = [];
   #queuedBytes = 0;
-  /**
-   * The offset that the next chunk must have. The bytes from #received up to here are in the queue.
-   */
+  /** Offset of the next expected chunk. The bytes between #received and here are queued. */
   #expected = 0;
   #received = 0;
-  /** It is true after the empty chunk has come that marks the end. */
+  /** Whether the empty end-of-stream chunk has arrived. */
   #hasEnd = false;
   #busy = false;
   #done = false;
-  /**
-   * It is true while the log is being changed to name the new state. Nothing may be appended to
-   * the log during that time.
-   */
+  /** True while the log is being switched to the new state, during which nothing may be appended. */
   installing = false;
 
   constructor(options: SnapshotReceiverOptions<Restoring>) {
@@ -215,7 +206,7 @@ export class SnapshotReceiver<Restoring extends StateRestoring> {
     return this.#options.begin.meta;
   }
 
-  /** Runs when the sender has begun again. It says to the sender how much has arrived. */
+  /** Tells a sender that has restarted the transfer how much has arrived. */
   onBeginAgain(): void {
     if (!this.#done) this.#acknowledge("receiving");
   }
@@ -271,7 +262,7 @@ export class SnapshotReceiver<Restoring extends StateRestoring> {
     this.#done = true;
     this.installing = false;
     this.#acknowledge("refused");
-    this.#options.sink.abandon().catch(() => {}); // A file that cannot be removed now is removed when the storage is opened next.
+    this.#options.sink.abandon().catch(() => {}); // A leftover file is removed the next time storage is opened.
     this.#options.onGivenUp(reason);
   }
 

@@ -57,16 +57,15 @@ function snapshotOf(entries: readonly Entry[]): Uint8Array {
 }
 
 /**
- * Tests this order of events:
+ * Tests this sequence:
  *
- *   1. The follower has entries 2 to 10, and does not know that they are committed. It receives a
- *      snapshot that ends at entry 5. Its log has that entry, so the log stays.
- *   2. When the snapshot is in place, the leader says that all ten entries are committed. A faulty
+ *   1. The follower has entries 2 to 10 but does not know that they are committed. It receives a
+ *      snapshot that ends at entry 5. Its log contains that entry, so the log is kept.
+ *   2. Once the snapshot is in place, the leader reports all ten entries as committed. A buggy
  *      follower would apply them to its old state.
- *   3. Then it would replace the old state with the snapshot's state, and would go back from entry
- *      10 to entry 5.
+ *   3. It would then replace the old state with the snapshot's, regressing from entry 10 to entry 5.
  */
-test("a snapshot that is installed while the log goes on never moves the state back", async () => {
+test("installing a snapshot while the log advances never moves the state backward", async () => {
   const deferred: (() => void)[] = [];
   const sent: Uint8Array[] = [];
   let events!: TransportEvents;
@@ -98,7 +97,8 @@ test("a snapshot that is installed while the log goes on never moves the state b
           sent.push(Buffer.concat(frame));
           return true;
         },
-        // The founder has proposed the cluster, and it is active as soon as this member holds it.
+        // The coordinator has proposed the cluster, which becomes active as soon as this member
+        // holds it.
         ask: (_address, question) => {
           const { member, holds } = decodeFoundingQuestion(question)!;
           founding = foundingOf(member);
@@ -160,12 +160,12 @@ test("a snapshot that is installed while the log goes on never moves the state b
   receive(encodeSnapshotChunk({ transfer: 1, offset: 0, bytes: stream }));
   receive(encodeSnapshotChunk({ transfer: 1, offset: stream.byteLength, bytes: new Uint8Array(0) }));
   let revision = 0;
-  // This turn receives the chunk. The work that it starts runs in microtasks.
+  // This iteration receives the chunk. The work that it starts runs in microtasks.
   for (const run of deferred.splice(0)) run();
   for (let turn = 0; turn < 50; turn++) {
     now++;
-    // The message comes before the microtasks run. So a turn is waiting when the snapshot is in
-    // place.
+    // The message arrives before the microtasks run, so an iteration is pending when the snapshot
+    // is in place.
     receive(encodeRaftMessage({ ...append, prevLogIndex: 10, prevLogTerm: 2, commitIndex: 10, entries: [] }));
     await microtasks();
     for (const run of deferred.splice(0)) {

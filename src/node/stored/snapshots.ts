@@ -1,12 +1,12 @@
 /**
- * Keeps, sends and receives copies of this node's state. Decides which entries of the log are not
- * needed any more, and which followers still count for that.
+ * Stores, sends and receives copies of this node's state. Also decides which log entries can be
+ * discarded, and which followers to retain them for.
  *
- * - The node keeps a copy on its own disk, in a store that the log names. So the log need not reach
- *   back to its beginning.
- * - A leader sends its state to followers that need entries which the log no longer has.
- * - A follower receives such a state from its leader. During that time it writes no copy of its
- *   present state.
+ * - The node keeps a copy on its own disk, in a store that the log references, so that the log can
+ *   be compacted.
+ * - A leader sends its state to followers that need entries no longer in the log.
+ * - A follower receives such a snapshot from its leader, and writes no copy of its current state in
+ *   the meantime.
  */
 import { ImageWriter } from "../../storage/image.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
@@ -27,40 +27,37 @@ import { StoreWriter } from "./store-writer.ts";
 import { usesStore, type StoredSoFar } from "./stored-state.ts";
 
 /**
- * The greatest length of the log behind a record store, in bytes. A restart reads all of this log,
- * although it applies only the last part.
+ * Maximum size of the log after a record store, in bytes. A restart reads all of it, although it
+ * applies only the end.
  */
 const STORED_LOG_BYTES = 64 << 20;
-/** Stands for a state that nobody reads from an image. */
+/** Placeholder for a snapshot whose contents are never read. */
 const NO_CONTENT: SnapshotSource = { read: () => Promise.resolve(undefined), cancel: () => {} };
 /**
- * The length in bytes that the log reaches before the next image is made. Only `store: "memory"`
- * and users' state machines have images. Without a directory, the log lies in memory and is cut
- * earlier.
+ * Log size in bytes that triggers the next snapshot. Only `store: "memory"` and custom state
+ * machines take snapshots. Without a directory, the log is in memory and is compacted sooner.
  */
 export const SNAPSHOT_LOG_BYTES: number = 256 << 20;
 
 export interface SnapshotsOptions {
   readonly context: NodeContext;
-  /** Says what the store held when this opening read it, if it holds records. */
+  /** What the store held when it was read on open, if it holds records. */
   readonly stored: StoredSoFar | undefined;
-  /** Tells whether a member has said that its disk is full. It takes no snapshot then. */
+  /** Returns whether a member has reported a full disk, in which case it accepts no snapshot. */
   hasFullDisk(id: MemberId): boolean;
-  /** Tells whether what a member sends at this feature level must be dropped. */
+  /** Returns whether a peer's data at this feature level must be dropped. */
   isTooNew(from: MemberId, level: number): boolean;
-  /** Returns true if the applier has finished one entry and has not begun the next. */
+  /** Returns whether the applier is at an entry boundary. */
   isBetweenEntries(): boolean;
   /**
-   * Replaces the state of the node with a snapshot from the leader. The snapshot is complete and on
-   * disk, and Raft knows of it.
+   * Replaces the node's state with a snapshot from the leader, which is complete, durable and known
+   * to Raft.
    */
   install(restored: StateRestoring, meta: SnapshotMeta): void;
 }
 
 export class Snapshots implements TurnPart {
-  /**
-   * It is undefined for a user's state machine, because its values are not in this node's memory.
-   */
+  /** Undefined for a custom state machine, whose values are not in this node's memory. */
   readonly lag: CopyLag | undefined;
   readonly #context: NodeContext;
   readonly #stored: StoredSoFar | undefined;
@@ -68,18 +65,18 @@ export class Snapshots implements TurnPart {
   readonly #install: (restored: StateRestoring, meta: SnapshotMeta) => void;
   readonly #hasFullDisk: (id: MemberId) => boolean;
   readonly #isTooNew: SnapshotsOptions["isTooNew"];
-  /** Members that need a snapshot and are not offered one now. */
+  /** Members that need a snapshot but are not being offered one yet. */
   readonly #waiting = new Set<MemberId>();
-  /** Members that did not take the last snapshot, and when they are offered the next one. */
+  /** Members that rejected the last snapshot, and when to offer the next. */
   readonly #refused = new Map<MemberId, { readonly pauseMs: number; readonly until: number }>();
-  /** After the start, a node has either a maker or a writer. */
+  /** Once started, a node has either a maker or a writer. */
   #maker: SnapshotMaker | undefined;
   #writer: StoreWriter | undefined;
   readonly #senders = new Map<MemberId, SnapshotSender>();
   #receiver: SnapshotReceiver<StateRestoring> | undefined;
   readonly #retention: LogRetention;
   #nextTransfer = 1;
-  /** The time at which a sender must go on at the latest. */
+  /** The latest time for polling the senders again. */
   #sendAt = Number.POSITIVE_INFINITY;
 
   constructor({ context, stored, isBetweenEntries, install, hasFullDisk, isTooNew }: SnapshotsOptions) {
@@ -101,7 +98,7 @@ export class Snapshots implements TurnPart {
     this.#install = install;
   }
 
-  /** Runs when Raft has started. The log begins after `baseIndex`. */
+  /** Called once Raft has started. The log starts after `baseIndex`. */
   start(raft: Raft, baseIndex: number): void {
     const { state, storage, options, environment, wake } = this.#context;
     const { kv } = state;
@@ -116,13 +113,13 @@ export class Snapshots implements TurnPart {
       now: () => environment.clock.now(),
       begin: () => {
         const { appliedIndex } = state;
-        // The log stays long if its end cannot be applied. The same image again would not shorten it,
-        // and no snapshot of the leader can be installed while an image is written.
+        // The log stays large if its tail cannot be applied. Repeating the same snapshot would not
+        // shrink it, and would block installing one from the leader.
         const namedIndex = storage.store?.header?.meta.lastIncludedIndex ?? baseIndex;
         if (appliedIndex <= namedIndex || raft.persistedIndex < appliedIndex || this.#receiver !== undefined) return undefined;
         const meta = this.#meta();
-        // A node without a directory begins with nothing, and followers get key-value data from the
-        // state itself. So its image only cuts the log.
+        // A node without a directory always starts empty, and followers get key-value data from the
+        // live state, so its snapshot serves only to compact the log.
         const isRead = kv === undefined || options.directory !== undefined;
         const source = meta === undefined ? undefined : isRead ? state.snapshot() : NO_CONTENT;
         return meta === undefined || source === undefined ? undefined : { meta, source };
@@ -157,10 +154,7 @@ export class Snapshots implements TurnPart {
 
   readonly #pause = (): Promise<void> => new Promise((resolve) => this.#context.environment.clock.defer(resolve));
 
-  /**
-   * Describes the entry that was applied last. Returns undefined if the term of that entry is not
-   * known any more.
-   */
+  /** Describes the last applied entry. Returns undefined if its term is no longer known. */
   #meta(): SnapshotMeta | undefined {
     const { state, raft } = this.#context;
     const { appliedIndex, clockMs } = state;
@@ -173,8 +167,8 @@ export class Snapshots implements TurnPart {
   }
 
   /**
-   * Returns the index up to which the log may be discarded. It keeps entries that a follower still
-   * needs (log-retention.ts), or will need after the snapshot that is being sent to it.
+   * Returns the index through which the log may be discarded, retaining entries that a follower
+   * still needs (log-retention.ts) or will need after the snapshot being sent to it.
    */
   #discardable(index: number): number {
     const { raft, state, options } = this.#context;
@@ -187,15 +181,15 @@ export class Snapshots implements TurnPart {
 
   #onDiscarded(): void {
     const { storage, later } = this.#context;
-    // The storage may be ahead of Raft. While a snapshot is being installed, the log on disk may
-    // begin after this node's commit index.
+    // Storage may be ahead of Raft: during a snapshot install, the on-disk log may start after this
+    // node's commit index.
     later(() => {
       const { raft } = this.#context;
       raft?.onDiscarded(Math.min(storage.firstIndex - 1, raft.commitIndex));
     });
   }
 
-  /** Tells whether a state arrives from the leader. */
+  /** Whether a snapshot is arriving from the leader. */
   get isReceiving(): boolean {
     return this.#receiver !== undefined;
   }
@@ -221,14 +215,14 @@ export class Snapshots implements TurnPart {
     for (const id of this.#waiting) {
       if (!this.#mustWait(id, now)) {
         this.#waiting.delete(id);
-        // Raft asks for a snapshot again.
+        // Makes Raft request a snapshot again.
         raft.onSnapshotSent(id, undefined);
       } else this.#sendAt = Math.min(this.#sendAt, Math.max(now + 1, this.#refused.get(id)?.until ?? Number.POSITIVE_INFINITY));
     }
     if (this.#isBetweenEntries()) this.#make();
   }
 
-  /** Lets the state tidy its memory, and stores what has changed in it. */
+  /** Runs the state's memory maintenance and persists its changes. */
   #make(): void {
     if (!this.#context.state.maintain()) this.#context.wake();
     this.#dropReceiver();
@@ -236,31 +230,24 @@ export class Snapshots implements TurnPart {
     if (this.#receiver === undefined) this.#writer?.poll();
   }
 
-  /**
-   * Tells whether the node frees files on a full disk. It uses a part of the log's reserve for
-   * this.
-   */
+  /** Whether the node is reclaiming files on a full disk, which uses part of the log's reserve. */
   get isFreeing(): boolean {
     return this.#writer?.isFreeing === true;
   }
 
-  /**
-   * Removes files that the state does not need any more, if they are a large part of all files. It
-   * runs when the disk is full.
-   */
+  /** Reclaims files on a full disk if a large share of them is no longer needed by the state. */
   freeDisk(): void {
     const { storage, state } = this.#context;
     if (this.#writer === undefined || this.#receiver !== undefined || this.#writer.free()) return;
-    // Followers may have received entries since the log was last discarded. So more of it may go
-    // now.
+    // Followers may have caught up since the log was last discarded, so more of it may go now.
     storage.discard(this.#discardable(state.appliedIndex)).then(
       () => this.#onDiscarded(),
-      () => {}, // Storage reports its own failure.
+      () => {}, // Storage reports its own failures.
     );
   }
 
   #stopSending(): void {
-    // This runs in each turn of a follower, and clear() allocates even if there is nothing to clear.
+    // This runs in every follower iteration, and clear() allocates even when empty.
     if (this.#waiting.size > 0) this.#waiting.clear();
     if (this.#refused.size > 0) this.#refused.clear();
     for (const sender of this.#senders.values()) sender.stop(false);
@@ -309,8 +296,8 @@ export class Snapshots implements TurnPart {
   }
 
   /**
-   * A member whose disk has no space for a snapshot refuses each one after it has come. The pauses
-   * between two of them double, up to ten election timeouts.
+   * A member without disk space for a snapshot rejects each one after receiving it, so back off
+   * exponentially, up to ten election timeouts.
    */
   #noteOutcome(to: MemberId, installed: boolean): void {
     const before = this.#refused.get(to);
@@ -335,7 +322,7 @@ export class Snapshots implements TurnPart {
       raft.term === begin.term;
     const current = this.#receiver;
     if (current !== undefined && current.from === from && current.transfer === begin.transfer) return current.onBeginAgain();
-    // The leader sends this message again. So the node can wait until there is space.
+    // The leader resends this message, so the node can wait until there is space.
     if (current?.installing === true || !wanted || !state.isReady || storage.full) return;
     current?.giveUp("another transfer began");
     const fields = { from, index: begin.meta.lastIncludedIndex };
@@ -350,9 +337,9 @@ export class Snapshots implements TurnPart {
       ack: (answer) => send(from, "urgent", answer),
       onComplete: () => (this.#maker?.running === true ? undefined : this.#context.raft?.beginSnapshotInstall(begin.meta)),
       onInstalled: (meta, resetLog, restoring) => {
-        // Both changes must happen in the same turn. If the commit index rose first, a turn between
-        // them would apply entries to the old state. Then the new state, which does not have these
-        // entries, would replace it. So callers would see the state go back.
+        // Both changes must happen in the same iteration. If the commit index advanced first, an
+        // iteration in between would apply entries to the old state, and callers would see them
+        // roll back when the new state, which lacks them, replaces it.
         later(() => {
           if (this.#receiver === receiver) this.#receiver = undefined;
           this.#context.raft!.onSnapshotInstalled(meta, resetLog);
@@ -377,10 +364,7 @@ export class Snapshots implements TurnPart {
     return new StoreSink({ storage, meta, settled: () => writer.settled(), pause: this.#pause });
   }
 
-  /**
-   * Goes on writing to the new store, which the log names now. The state of the node is the one in
-   * that store.
-   */
+  /** Continues writing to the new store, which the log now references and which holds the node's state. */
   #goOnIn(sink: StoreSink): void {
     this.#writer?.stop();
     this.#writer = this.#createWriter(this.#context.state.kv!, sink.stored);
@@ -391,8 +375,8 @@ export class Snapshots implements TurnPart {
   }
 
   /**
-   * Ends a transfer if the log has already passed its snapshot, or if Raft does not wait for it any
-   * more. This node makes no snapshot of its own while a transfer lasts.
+   * Aborts a transfer if the log has passed its snapshot or Raft no longer expects it, because a
+   * transfer blocks this node's own snapshots.
    */
   #dropReceiver(): void {
     const receiver = this.#receiver;

@@ -1,8 +1,7 @@
 /**
- * Streams the state of this node to one follower (Raft 7). The stream has the state as it was when
- * the stream was begun, and is made while it is sent. So only bytes that are not acknowledged yet
- * are in memory. Bytes that the receiver has acknowledged cannot be read again. A receiver that
- * starts again needs another stream.
+ * Streams this node's state to one follower (Raft 7). The stream captures the state at the time it
+ * starts and is generated on the fly, so only unacknowledged bytes are in memory. Acknowledged
+ * bytes cannot be reread, so a receiver that starts over needs a new stream.
  */
 import { SNAPSHOT_SLICE_BYTES } from "../../storage/image.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
@@ -13,12 +12,9 @@ export class StateStream {
   readonly meta: SnapshotMeta;
   readonly #source: SnapshotSource;
   readonly #pause: () => Promise<void>;
-  /**
-   * The slices that were read and are not acknowledged yet, in order. The last one is empty and
-   * marks the end.
-   */
+  /** Unacknowledged slices, in order. A final empty slice marks the end. */
   readonly #kept: { readonly offset: number; readonly bytes: Uint8Array }[] = [];
-  /** The offset at which the next slice of the source begins. */
+  /** Offset of the source's next slice. */
   #end = 0;
   #released = false;
 
@@ -29,9 +25,8 @@ export class StateStream {
   }
 
   /**
-   * Returns the slice that begins at `offset`. An empty slice is the end. `offset` must be the
-   * start of a slice that was read before, or the end of the last one. Only one call may be under
-   * way at a time.
+   * Returns the slice at `offset`, which must be the start of a slice already read or the end of
+   * the last one. An empty slice marks the end. Calls must not overlap.
    */
   async read(offset: number): Promise<Uint8Array> {
     const kept = this.#kept.find((slice) => slice.offset === offset);
@@ -43,7 +38,7 @@ export class StateStream {
     }
     for (;;) {
       const bytes = this.#released ? undefined : await this.#source.read(SNAPSHOT_SLICE_BYTES);
-      // Each slice takes some time to make. So the node does other work between two slices.
+      // Generating a slice takes a while, so yield to the node between slices.
       if (bytes !== undefined) await this.#pause();
       if (bytes?.byteLength === 0) continue;
       const slice = bytes ?? new Uint8Array(0);

@@ -1,7 +1,7 @@
 /**
- * Writes a received state to a new record store, after the state is complete and verified. The new
- * store replaces the old one when the log names it. If the node crashes before that, it starts with
- * the old state and removes the new store.
+ * Writes a received state to a new record store once it is complete and verified. The new store
+ * takes over when the log references it. After an earlier crash, the node starts from the old state
+ * and removes the new store.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { assertInvariant } from "../../errors.ts";
@@ -15,7 +15,7 @@ import type { StoredSoFar } from "./stored-state.ts";
 export interface StoreSinkOptions {
   readonly storage: Storage;
   readonly meta: SnapshotMeta;
-  /** Resolves when no batch is being written to the present store. */
+  /** Resolves when no batch is being written to the current store. */
   settled(): Promise<void>;
   pause(): Promise<void>;
 }
@@ -30,12 +30,12 @@ export class StoreSink implements SnapshotSink<StateRestoring> {
     this.#options = options;
   }
 
-  /** Describes what the new store holds. It is undefined before prepare(). */
+  /** What the new store holds. Undefined before prepare(). */
   get stored(): StoredSoFar | undefined {
     return this.#writer?.stored;
   }
 
-  /** Does not keep the stream. prepare() writes the state that was built from it. */
+  /** Discards the stream, since prepare() writes the state that was built from it. */
   write(): Promise<void> {
     return this.#isOver ? Promise.reject(new Error("it was given up")) : Promise.resolve();
   }

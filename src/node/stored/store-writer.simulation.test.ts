@@ -1,8 +1,8 @@
 /**
- * Tests what a node writes to its record store, with random sequences of entries and crashes. The
- * entries are puts, deletions, transactions, leases and sessions. History is short, and crashes cut
- * batches. After each crash, the store must hold the complete state after one of the entries. That
- * entry must not be before the one that the log named last.
+ * Tests a node's writes to its record store under random entries (puts, deletes, transactions,
+ * leases and sessions) and crashes that tear batches, with short history. After each crash, the
+ * store must hold the complete state as of some entry, no earlier than the last one that the log
+ * referenced.
  */
 import { readSnapshot, stateHash } from "../../core/kv/snapshots/writing.ts";
 import assert from "node:assert/strict";
@@ -33,10 +33,7 @@ function emptyMachine(history: { readonly revisionsMax: number; readonly bytesMa
 
 type Draw = (below: number) => number;
 
-/**
- * Describes the state, together with the counts that the machine derives from it and that are not
- * in the store.
- */
+/** Describes the state, including derived counts that are not in the store. */
 function standingOf(kv: KvMachine): string {
   const { usedBytes, historyBytes, readableFrom, leases, revision } = kv;
   return [stateHash(kv), usedBytes, historyBytes, readableFrom, leases, revision, kv.revisionFreeing(2_000), kv.nextDue()].join(
@@ -44,7 +41,7 @@ function standingOf(kv: KvMachine): string {
   );
 }
 
-/** Returns one entry of a few random commands. */
+/** Returns an entry with a few random commands. */
 function drawnEntry(
   draw: Draw,
   clockMs: number,
@@ -80,12 +77,12 @@ function drawnEntry(
 
 interface Life {
   readonly fileSystem: SimFileSystem;
-  /** The state after each entry, by the entry's index. */
+  /** The state after each entry, by index. */
   readonly hashes: Map<number, string>;
-  /** The index of the last state that the log has named. */
+  /** The index of the last state that the log referenced. */
   named: number;
   storage: Storage;
-  /** Rejects when the simulated machine loses power. The disk does not answer any more then. */
+  /** Rejects when the simulated machine loses power, after which the disk stops responding. */
   crash: Promise<never>;
   port: DirectPort;
   machine: NodeMachine;
@@ -152,13 +149,13 @@ function crashOf(port: DirectPort): Promise<never> {
   const crash = port.whenCrashed.then((): never => {
     throw new SimulatedCrash();
   });
-  crash.catch(() => {}); // Some tests never wait for this promise.
+  crash.catch(() => {}); // Some tests never await this promise.
   return crash;
 }
 
-/** Opens the storage after a crash, checks the state that it holds, and goes on from there. */
+/** Reopens the storage after a crash, checks its state, and continues from there. */
 async function reopen(life: Life, seed: number, context: string): Promise<void> {
-  // The old process has ended, and so has all its work.
+  // The old process has exited, along with all its work.
   life.port.crashed = true;
   life.writer.stop();
   const { storage, port } = await openSim(life.fileSystem, { seed, segmentBytes: 4096 });
@@ -179,7 +176,7 @@ async function reopen(life: Life, seed: number, context: string): Promise<void> 
   life.machine = { ...machine, stored };
   life.clockMs = machine.kv.clockMs;
   for (const known of life.hashes.keys()) if (known > index) life.hashes.delete(known);
-  // A real node would apply the rest of its log again. Here another entry takes its place.
+  // A real node would replay the rest of its log. Here, a different entry replaces it.
   if (storage.lastIndex > index) await storage.append({ vote: undefined, entries: [entry(index + 1, 1, 30)] });
   if (storage.lastIndex > index) {
     machine.kv.begin({ index: index + 1, term: 1, clockMs: life.clockMs, featureLevel: 1, commands: undefined, count: 0 }, false);
@@ -189,7 +186,7 @@ async function reopen(life: Life, seed: number, context: string): Promise<void> 
   life.writer = createWriter(life, stored, 2_000 + (seed % 5) * 2_000);
 }
 
-test("after a loss of power, the store holds the complete state after one of the entries", async () => {
+test("after a power failure, the store holds the complete state as of some entry", async () => {
   let batches = 0;
   let namings = 0;
   for (let seed = 1; seed <= 80; seed++) {
@@ -227,7 +224,7 @@ test("after a loss of power, the store holds the complete state after one of the
   assert.ok(batches > 400 && namings > 100, `${batches} batches, ${namings} openings after a naming`);
 });
 
-test("a batch that finds the disk full is given up, and the next one succeeds when there is space", async () => {
+test("a batch that hits a full disk is abandoned, and the next succeeds once there is space", async () => {
   const random = seededRandom(5);
   const draw: Draw = (below) => random.uint32() % below;
   const fileSystem = newSim(5);
@@ -239,8 +236,8 @@ test("a batch that finds the disk full is given up, and the next one succeeds wh
   }
   const before = life.writer.stored!.appliedIndex;
   assert.ok(before > 1);
-  // The simulated file system knows a file by the path under which it was opened. A new segment has
-  // another name until its head is complete.
+  // The simulated file system identifies a file by the path that it was opened with, and a new
+  // segment has a temporary name until its head is complete.
   fileSystem.fail({ operation: "write", errno: "ENOSPC", pathPart: "store-", times: 5 });
   fileSystem.fail({ operation: "create", errno: "ENOSPC", pathPart: "store-", times: 5 });
   let stuck = 0;
@@ -256,7 +253,7 @@ test("a batch that finds the disk full is given up, and the next one succeeds wh
   await reopen(life, 6, "after a full disk");
 });
 
-test("a state that is streamed from one store is restored in another, which replaces the old store when the log names it", async () => {
+test("a state streamed from one store is restored into another, which replaces the old store once the log references it", async () => {
   const random = seededRandom(9);
   const draw: Draw = (below) => random.uint32() % below;
   const source = await begin(newSim(9), 9, { revisionsMax: 30, bytesMax: 1 << 20 });
@@ -300,8 +297,8 @@ test("a state that is streamed from one store is restored in another, which repl
     pause: turn,
   });
   await sink.prepare(restoring, () => {});
-  // If the machine crashes before the log names the new store, the old store is still there and the
-  // new one is removed.
+  // After a crash before the log references the new store, the old store remains and the new one is
+  // removed.
   const crashed = target.fileSystem.clone(seededRandom(4));
   crashed.crash();
   const { storage: unchanged } = await openSim(crashed, { segmentBytes: 4096 });

@@ -1,23 +1,23 @@
 /**
- * Writes the state of a node to its record store. The store follows the log. It is written in
- * batches, and each batch ends at an entry and has the index of that entry. Batches are cut into
- * slices. From time to time the store is synced and the log names it. Then the log need not reach
- * back further than that.
+ * Persists a node's state to its record store. The store trails the log and is written in batches,
+ * each of which ends at an entry, records that entry's index, and is split into slices.
+ * Periodically the store is synced and the log references it, after which the earlier log can be
+ * discarded.
  *
- * The state is read only between two entries. When a batch is begun, its content is fixed. This
- * content stays in memory until it is written.
+ * The state is read only between entries. A batch's contents are fixed when it starts, and stay in
+ * memory until written.
  *
- *   1. Enough was applied since the last batch. Between two entries, the writer notes the target of
- *      the next batch. It copies the part of the state that cannot be found by revision (the
- *      preamble).
- *   2. This member's own disk has the log up to the target. The writer deletes the records that
- *      history no longer has. Then it puts the events since the last batch, the pages that have
- *      changed, and the header. The batch counts only when its last part is written.
- *   3. The log behind the last named state is long enough. The writer syncs the store, the log
- *      names it, and the log before it is discarded.
+ *   1. Once enough has been applied since the last batch, the writer records the next batch's
+ *      target, between entries, and copies the part of the state that is not addressable by
+ *      revision (the preamble).
+ *   2. Once the log is durable locally through the target, the writer deletes the compacted
+ *      records, then puts the events since the last batch, the changed pages, and the header. The
+ *      batch takes effect only when its last part is written.
+ *   3. Once the log after the last referenced state is large enough, the writer syncs the store,
+ *      the log references it, and the earlier log is discarded.
  *
- * If the disk is full, the batch is given up and begun again later. The log goes on. A batch needs
- * memory for one slice, for the pages, and for old data that were replaced since the last batch.
+ * If the disk is full, the batch is abandoned and retried later while the log keeps growing. A
+ * batch needs memory for one slice, the pages, and the old data overwritten since the last batch.
  */
 import { readSnapshot } from "../../core/kv/snapshots/writing.ts";
 import type { KvMachine, Pin } from "../../core/kv/machine/machine.ts";
@@ -37,49 +37,43 @@ import type { CopyLag } from "./copy-lag.ts";
 import { PlacesInRevision } from "./places-in-revision.ts";
 
 /**
- * A batch is begun when the log has grown by BATCH_LOG_BYTES since the last one, or by a sixteenth
- * of `logBytesMin`, if that is less.
+ * A batch starts once the log has grown by BATCH_LOG_BYTES since the last one, or by a sixteenth of
+ * `logBytesMin` if that is less.
  */
 const BATCH_LOG_BYTES = 4 << 20;
 const BATCHES_BEHIND_LOG = 16;
 /**
- * Every batch reads the whole preamble. So a batch is begun only after the log has grown by four
- * times the length of the preamble.
+ * Every batch reads the entire preamble, so a batch starts only after the log has grown by four
+ * times the preamble's size.
  */
 const PREAMBLE_COST = 4;
 const PREAMBLE_SLICE_BYTES = 256 << 10;
-/** The number of records that one turn looks at, whether they are written or not. */
+/** Records examined per iteration, whether or not they are written. */
 const RECORDS_A_TURN = 4_096;
 const PAGES_A_TURN = 64;
 
 export interface StoreWriterOptions {
   readonly storage: Storage;
   readonly kv: KvMachine;
-  /**
-   * Describes what the store holds already. If it is undefined, the whole state is written to a new
-   * store.
-   */
+  /** What the store already holds. If undefined, the entire state is written to a new store. */
   readonly stored: StoredSoFar | undefined;
-  /**
-   * The length in bytes that the log reaches behind the last named state before the next one is
-   * named.
-   */
+  /** Bytes of log after the last referenced state at which the next one is referenced. */
   readonly logBytesMin: number;
   readonly lag?: CopyLag | undefined;
-  /** Describes the entry that was applied last. Returns undefined if that is not known now. */
+  /** Describes the last applied entry, or returns undefined if it is currently unknown. */
   meta(): SnapshotMeta | undefined;
-  /** Returns true if this member's own disk has the log up to this index. */
+  /** Returns whether the log is durable locally through this index. */
   isPersisted(index: number): boolean;
-  /** Runs when the log has named the store. The log before this entry may be discarded. */
+  /** Called once the log references the store. The log before this entry may be discarded. */
   onNamed(meta: SnapshotMeta): Promise<void>;
-  /** Lets the node do its other work for one turn. */
+  /** Yields to the node's other work for one iteration. */
   pause(): Promise<void>;
-  /** Runs when a batch is done or was given up. */
+  /** Called when a batch completes or is abandoned. */
   onDone(): void;
   onFailed(error: EngineError): void;
 }
 
-/** The state that a batch will have written at its end. */
+/** The state that the store will hold once a batch completes. */
 interface StoreTarget {
   readonly meta: SnapshotMeta;
   readonly endEvent: number;
@@ -92,22 +86,22 @@ interface StoreTarget {
 
 export class StoreWriter {
   readonly #options: StoreWriterOptions;
-  /** One batch after the other is put together in it. */
+  /** Reused to assemble every batch. */
   readonly #parts = new PartWriter();
   #stored: StoredSoFar | undefined;
   #target: StoreTarget | undefined;
   #running: Promise<void> | undefined;
   #stopped = false;
   /**
-   * The storage's logBytes when the last batch was begun. It is 0 after the store was named,
+   * Storage's logBytes when the last batch started. Reset to 0 when the log references the store,
    * because logBytes counts from there.
    */
   #batchedAt = 0;
-  /** After a batch found no space, the next one waits until logBytes reaches this number. */
+  /** After a batch runs out of space, the next waits until logBytes reaches this value. */
   #retryAt = 0;
   /**
-   * Set while space is being freed on a full disk. When the entry with this index is applied, the
-   * state is stored and named. Then the log before it can go.
+   * Set while reclaiming space on a full disk. Once this index is applied, the state is stored and
+   * referenced, so that the earlier log can be discarded.
    */
   #freesFrom: number | undefined;
 
@@ -116,7 +110,7 @@ export class StoreWriter {
     this.#stored = options.stored;
   }
 
-  /** Describes what is written so far. It is undefined before the first complete batch. */
+  /** What has been written so far. Undefined until the first batch completes. */
   get stored(): StoredSoFar | undefined {
     return this.#stored;
   }
@@ -125,12 +119,12 @@ export class StoreWriter {
     return this.#running !== undefined;
   }
 
-  /** Resolves when no batch is under way. It never rejects. */
+  /** Resolves when no batch is in progress. Never rejects. */
   settled(): Promise<void> {
     return this.#running ?? Promise.resolve();
   }
 
-  /** Begins no further batch. A batch that is under way ends after its present slice. */
+  /** Starts no further batches. A running batch stops after its current slice. */
   stop(): void {
     this.#stopped = true;
     this.#forget();
@@ -142,10 +136,10 @@ export class StoreWriter {
   }
 
   /**
-   * Frees space on a full disk, if the state needs no more than half of the files. It deletes the
-   * records that history no longer has. It also lets the log name the store, however short the log
-   * is, so that the log can be discarded. Returns false if there is not so much to free, or if a
-   * batch is under way. If the batch itself finds no space, nothing more is tried.
+   * Reclaims space on a full disk if the state needs at most half of the files. Deletes compacted
+   * records and makes the log reference the store, however small the log is, so that it can be
+   * discarded. Returns false if there is too little to reclaim or a batch is in progress. Does not
+   * retry if the batch itself runs out of space.
    */
   free(): boolean {
     const { kv, storage, onDone } = this.#options;
@@ -160,12 +154,12 @@ export class StoreWriter {
         this.#freesFrom = storage.lastIndex;
         onDone();
       },
-      () => {}, // Storage reports its own failure.
+      () => {}, // Storage reports its own failures.
     );
     return true;
   }
 
-  /** Runs once in each turn of the node, between two entries. */
+  /** Called once per iteration, between entries. */
   poll(): void {
     if (this.#stopped || this.#running !== undefined) return;
     this.#target ??= this.#isDue() ? this.#begin() : undefined;
@@ -175,8 +169,8 @@ export class StoreWriter {
   }
 
   /**
-   * Writes the whole state to a new store. Resolves when the store is complete. The log does not
-   * name it yet. Rejects if the store could not be written.
+   * Writes the entire state to a new store, which the log does not yet reference. Resolves when the
+   * store is complete, or rejects if it cannot be written.
    */
   async writeAll(): Promise<StateStore> {
     const target = this.#begin();
@@ -237,7 +231,7 @@ export class StoreWriter {
 
   #onError(error: EngineError): void {
     if (this.#stopped) return;
-    // The storage reports its own failures.
+    // Storage reports its own failures.
     if (EngineError.is(error, "NO_SPACE"))
       this.#retryAt = this.#options.storage.logBytes + Math.min(BATCH_LOG_BYTES, this.#options.logBytesMin);
     else this.#options.onFailed(error);
@@ -258,14 +252,14 @@ export class StoreWriter {
     try {
       await store.name({ resetLog: false });
     } catch (error) {
-      // The content of a new store may not be on the disk. So the next batch begins another store.
+      // A new store's contents may not be durable, so the next batch starts another store.
       if (isNew) {
         this.#stored = undefined;
         await store.abandon();
       }
       throw error;
     }
-    // From now on, logBytes counts from the state that was named.
+    // logBytes now counts from the referenced state.
     this.#batchedAt = 0;
     if (!this.#stopped) await this.#options.onNamed(meta);
   }
@@ -283,7 +277,7 @@ export class StoreWriter {
       this.#batchedAt = target.logBytes;
       if (before === undefined) {
         batch.beginBase(compactRevision);
-        // Only the last of these batches has a header. So the store holds no state before it is
+        // Only the last of these batches has a header, so the store holds no state until it is
         // complete.
         while (this.#stepped(batch.base())) await this.#flush(store, batch, true);
         batch.beginEvents(kv.table.seekEvent(compactRevision + 1), endEvent);
@@ -318,7 +312,7 @@ export class StoreWriter {
       };
       return store;
     } catch (error) {
-      if (before === undefined) await store.abandon().catch(() => {}); // The caller gets the first error.
+      if (before === undefined) await store.abandon().catch(() => {}); // Report the original error.
       throw error;
     }
   }
@@ -354,8 +348,8 @@ export class StoreWriter {
 }
 
 /**
- * Collects the records of one batch, a slice at a time. Each step returns true if there are more
- * records of its kind.
+ * Collects one batch's records, a slice at a time. Each step returns true if more records of its
+ * kind remain.
  */
 class Batch {
   readonly parts: PartWriter;
@@ -363,16 +357,12 @@ class Batch {
   readonly #table: Table;
   readonly #isNew: boolean;
   /**
-   * The references and places of the records that this batch adds, and the references of those that
-   * it deletes. settle() applies them to `places`, because a batch that was given up is begun
-   * again.
+   * References and positions of the records that this batch adds, and references of those that it
+   * deletes. They are applied to `places` only in settle(), because an abandoned batch is retried.
    */
   readonly #added: number[] = [];
   readonly #dropped: number[] = [];
-  /**
-   * Records that were replaced before any batch has written them. This batch need not write them
-   * either.
-   */
+  /** Records superseded before any batch wrote them, which this batch can skip too. */
   readonly #skipped = new Set<number>();
   #cursor: TableCursor | undefined;
   #compactRevision = 0;
@@ -380,12 +370,12 @@ class Batch {
   #end = 0;
   #storedRevision = 0;
   #bases = 0;
-  /** The revision of the last event. It is used to number the events of one revision. */
+  /** The last event's revision, used to number the events within a revision. */
   #revision = -1;
   #place = 0;
 
   /**
-   * `places` belongs to the store. It is undefined for a new store. Then a batch that is given up
+   * `places` belongs to the store. It is undefined for a new store, so that an abandoned batch
    * leaves nothing behind.
    */
   constructor(table: Table, places: PlacesInRevision | undefined, parts: PartWriter) {
@@ -407,16 +397,16 @@ class Batch {
       if (newest === 0) return false;
       const ref = table.asOf(newest, this.#compactRevision);
       if (ref === 0 || table.version(ref) === 0) continue;
-      // The records come in the order of their keys, not of their revisions. So each record gets a
-      // number of its own, which no other record of its revision has.
+      // Records arrive in key order, not revision order, so each gets a distinct number, which
+      // makes it unique within its revision.
       this.#put(ref, ++this.#bases);
     }
     return true;
   }
 
   /**
-   * Deletes the records that the events from `from` to `end` have made unnecessary. No batch has
-   * written records above `storedRevision`.
+   * Deletes the records superseded by the events from `from` to `end`. No batch has written records
+   * above `storedRevision`.
    */
   beginDrops(from: number, end: number, storedRevision: number): void {
     this.#at = from;
@@ -456,7 +446,7 @@ class Batch {
     return true;
   }
 
-  /** Writes a page of the preamble, if it has changed. */
+  /** Writes a page of the preamble if it has changed. */
   page(number: number, preamble: Uint8Array, before: Uint8Array | undefined): void {
     const from = number * STORE_PAGE_BYTES;
     const page = preamble.subarray(from, from + STORE_PAGE_BYTES);
@@ -467,7 +457,7 @@ class Batch {
     else this.parts.delete(key);
   }
 
-  /** Runs when the batch is complete. */
+  /** Called when the batch is complete. */
   settle(): void {
     for (const ref of this.#dropped) this.places.delete(ref);
     for (let at = 0; at < this.#added.length; at += 2) this.places.set(this.#added[at]!, this.#added[at + 1]!);

@@ -1,6 +1,6 @@
 /**
- * Tests a node with a record store on real files: files that are damaged while the node runs,
- * stores of a user's module, and changes from one kind of store to another.
+ * Tests a node with a record store on real files: corruption at runtime, stores from user modules,
+ * and switching between store types.
  */
 import assert from "node:assert/strict";
 import { closeSync, mkdtempSync, openSync, readdirSync, rmSync, statSync, truncateSync, writeSync } from "node:fs";
@@ -29,9 +29,7 @@ async function within(run: (dataDir: string) => Promise<void>): Promise<void> {
   }
 }
 
-/**
- * Opens a node with small sizes: batches of a few kilobytes, segments of 64 KiB and little history.
- */
+/** Opens a node with small limits: batches of a few kilobytes, 64 KiB segments and little history. */
 async function openSmall(
   dataDir: string,
   change: { readonly store?: NodeOptions["store"]; readonly fileSystem?: FailingFileSystem } = {},
@@ -93,7 +91,7 @@ const HARMS: readonly {
 ];
 
 for (const { name, harm, code } of HARMS) {
-  test(`a file of the store ${name} while the node runs: the node fails and names the file, and the process goes on`, async () => {
+  test(`a store file ${name} while the node runs: the node fails and names the file, and the process survives`, async () => {
     await within(async (dataDir) => {
       const fileSystem = new FailingFileSystem();
       const engine = await openSmall(dataDir, { fileSystem });
@@ -102,8 +100,7 @@ for (const { name, harm, code } of HARMS) {
         await writeSome(engine, round).catch((error: unknown) =>
           assert.ok(EngineError.is(error) && error.code === "UNAVAILABLE", String(error)),
         );
-        // This damages the segment before the one in use. The store reads it again when it rewrites
-        // it.
+        // Corrupt the segment before the active one. The store reads it again when rewriting it.
         if (harmed === undefined && storeFiles(dataDir).length > 2) {
           harmed = storeFiles(dataDir).at(-2)!;
           harm(harmed, fileSystem);
@@ -122,7 +119,7 @@ for (const { name, harm, code } of HARMS) {
   });
 }
 
-test("a store that has lost its header or its synced end is refused when it is opened next", async () => {
+test("a store that has lost its header or its synced tail is rejected on the next open", async () => {
   await within(async (dataDir) => {
     const engine = await openSmall(dataDir);
     for (let round = 0; round < 10; round++) await writeSome(engine, round);
@@ -133,12 +130,12 @@ test("a store that has lost its header or its synced end is refused when it is o
   });
 });
 
-test("one kind of store can replace another, in either direction, and nothing is lost", async () => {
+test("one store type can replace another, in either direction, without data loss", async () => {
   await within(async (dataDir) => {
     const module = { module: JSON_STORE.href, options: { file: "records.json" } };
     const kinds = ["memory", "segments", module, "segments", "memory", module, module, "memory", "segments", "segments"] as const;
     for (const [at, store] of kinds.entries()) {
-      // Only a module can read the store that it has written.
+      // Only a module can read the store that it wrote.
       const isUnreadable = readdirSyncOrNone(dataDir).some((name) => name.startsWith("module-")) && typeof store !== "object";
       if (isUnreadable) {
         await assert.rejects(openSmall(dataDir, { store }), { code: "INCOMPATIBLE", message: /open with that module/ });
@@ -170,7 +167,7 @@ function readdirSyncOrNone(directory: string): readonly string[] {
   }
 }
 
-test("a store of a user's module runs in the disk thread; if it throws, the node fails and the process goes on", async () => {
+test("a user module's store runs in the disk thread, and if it throws, the node fails but the process survives", async () => {
   await within(async (dataDir) => {
     const store = { module: JSON_STORE, options: { file: "mine.json" } };
     const engine = await Engine.open({ dataDir, store });

@@ -1,16 +1,16 @@
 /**
- * Reads the key-value data of a store, and builds a state from them. A store holds either records
- * or an image. docs/formats.md describes the format.
+ * Loads the key-value state from a store, which holds either records or a snapshot. See
+ * docs/formats.md for the format.
  *
- *   "r" revision, place   a put or a deletion, in the format of the portable stream. `place`
- *                         is its place among the records of one revision.
- *   "p" number, 0         a page of the stream. An image has the whole stream in pages.
- *                         Other stores have only the part before the first record.
- *   "header"              the entry after which the state was taken, and whether it is an
- *                         image. The storage writes it.
+ *   "r" revision, place   a put or deletion in the portable stream format. `place` is its
+ *                         position within the revision.
+ *   "p" number, 0         a page of the stream. A snapshot stores the whole stream in pages.
+ *                         Other stores keep only the part before the first record.
+ *   "header"              the entry after which the state was captured, and whether it is a
+ *                         snapshot. Written by the storage layer.
  *
- * Records at or below the compact revision are the base of the state. Records above it are the
- * events of history.
+ * Records at or below the compact revision form the base of the state, and those above it are the
+ * history's events.
  */
 import { KV_HEADER_BYTES } from "../../core/kv/table/packed-kv.ts";
 import { DELETE_HEADER_BYTES, SNAPSHOT_HEADER_BYTES, TAG_BASE, TAG_PUT } from "../../core/kv/snapshots/format.ts";
@@ -27,7 +27,7 @@ import type { NodeMachine } from "./node-machine.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { PlacesInRevision } from "./places-in-revision.ts";
 
-/** Returns true if the node keeps its data as records. */
+/** Returns whether the node stores its data as records. */
 export function usesStore({ directory, store }: NodeOptions): boolean {
   return directory !== undefined && store !== "memory";
 }
@@ -35,27 +35,26 @@ export function usesStore({ directory, store }: NodeOptions): boolean {
 export const RECORD_TAG = 114;
 export const STORE_PAGE_BYTES = 4096;
 
-/** Describes what a store holds, and has what is needed to go on writing to it. */
+/** What a store holds, and everything needed to continue writing to it. */
 export interface StoredSoFar {
   readonly store: StateStore;
-  /** The places of the records in the store. */
+  /** Each stored record's position within its revision. */
   readonly places: PlacesInRevision;
-  /** The preamble as it is in the store. */
+  /** The preamble as stored. */
   readonly preamble: Uint8Array;
   /** The store has all events before this one. */
   readonly endEvent: number;
   readonly revision: number;
   readonly compactRevision: number;
-  /** The index of the last entry in the last complete batch. */
+  /** Index of the last entry in the last complete batch. */
   readonly appliedIndex: number;
-  /** Keeps the history after the stored compact revision in memory. */
+  /** Pins the history after the stored compact revision in memory. */
   readonly pin: Pin;
 }
 
 /**
- * Reads the state of a store. Rejects with CORRUPT or INCOMPATIBLE if the store does not hold a
- * state that this program can read. `stored` is undefined if the store holds an image. `onProgress`
- * gets the share that is done, from 0 to 1.
+ * Loads a store's state. Rejects with CORRUPT or INCOMPATIBLE if this version cannot read it.
+ * `stored` is undefined if the store holds a snapshot. `onProgress` receives values from 0 to 1.
  */
 export async function loadStoredState(
   store: StateStore,
@@ -90,7 +89,7 @@ export async function loadStoredState(
 class Loading {
   readonly restoring: SnapshotRestoring;
   readonly places = new PlacesInRevision();
-  /** The content of all pages, if the store holds records. It is empty for an image. */
+  /** The concatenated pages of a record store. Empty for a snapshot. */
   preamble: Uint8Array = new Uint8Array(0);
   readonly #store: StateStore;
   readonly #table: PackedTable;
@@ -127,8 +126,8 @@ class Loading {
     for (let page = await next(); page !== undefined; page = await next(page)) {
       const from = page;
       /**
-       * The bytes from runFrom to runEnd were read and not fed yet. They were moved together in the
-       * page, without the keys between them.
+       * The bytes from runFrom to runEnd have been read but not yet fed. They are packed together
+       * within the page, with the keys between them removed.
        */
       let runFrom = 0;
       let runEnd = 0;
@@ -152,8 +151,8 @@ class Loading {
   }
 
   /**
-   * Sets the place of a record that was just fed to the table. The key of a put is after the header
-   * of its kv. The key of a deletion is after the deletion's own header.
+   * Sets the position of a record that was just fed to the table. A put's key follows its kv
+   * header, and a deletion's key follows the deletion header.
    */
   #place(record: Uint8Array, place: number): void {
     const view = new DataView(record.buffer, record.byteOffset, record.byteLength);

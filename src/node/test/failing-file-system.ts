@@ -1,7 +1,4 @@
-/**
- * The real file system, in which one operation can fail. When a test asks for it, the operation
- * fails from then on, every time.
- */
+/** The real file system, with one operation that a test can make fail permanently. */
 import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 
@@ -10,7 +7,7 @@ export type FileOperation = "open" | "rename" | "remove" | "syncDirectory" | "wr
 export class FailingFileSystem implements FileSystem {
   readonly #real: FileSystem = createNodeFileSystem({ sync: false });
   #failing: { readonly operation: FileOperation; readonly errno: string } | undefined;
-  /** The number of times that the failing operation was tried. */
+  /** Number of attempts at the failing operation. */
   failures = 0;
 
   fail(operation: FileOperation, errno: string): void {

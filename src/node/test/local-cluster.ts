@@ -1,6 +1,6 @@
 /**
- * Runs the members of one cluster in this process, with real links on loopback and real disks. All
- * threads' work is done in this thread. The options include those that the public API hides.
+ * Runs a cluster in this process, with real loopback connections and real disks, and all work on
+ * this thread. The options include those hidden from the public API.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -26,7 +26,7 @@ export class LocalCluster {
     this.#overrides = overrides;
   }
 
-  /** Reserves addresses for these names. It opens no member. */
+  /** Reserves addresses for the given names without opening any member. */
   static async create(names: readonly string[], overrides: Partial<NodeOptions> = {}): Promise<LocalCluster> {
     return new LocalCluster(await freeAddresses(names), overrides);
   }
@@ -59,7 +59,7 @@ export class LocalCluster {
     return Promise.all(Object.keys(this.bootstrap).map((name) => this.open(name)));
   }
 
-  /** Returns the inside of a member that is open. */
+  /** Returns the internals of an open member. */
   inside(name: string): NodeInside {
     return this.#looks.get(name)!();
   }

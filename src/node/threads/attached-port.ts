@@ -1,14 +1,14 @@
 /**
- * The end of a boundary in a further thread of the process. It is a message port to the node's
- * thread, which can be handed on to the thread that needs it. Closing it ends what that thread has
- * at the node, and nothing else.
+ * An attached thread's end of the boundary: a message port to the node's thread that can be
+ * transferred to whichever thread needs it. Closing it releases only that thread's resources on the
+ * node.
  */
 // oxlint-disable-next-line no-restricted-imports -- a type alone
 import type { MessagePort } from "node:worker_threads";
 import type { FromNode, NodePort, ToNode } from "../context/boundary.ts";
 import { bytesOfCall } from "../context/call-table.ts";
 
-/** Opens the port that NodePort.attach has returned, in the thread that uses it. */
+/** Opens the port returned by NodePort.attach, on the thread that uses it. */
 export function openAttachedPort(port: MessagePort): NodePort {
   let receiver: ((messages: readonly FromNode[]) => void) | undefined;
   return {
@@ -19,7 +19,7 @@ export function openAttachedPort(port: MessagePort): NodePort {
     },
     onGone: (gone) => {
       port.once("close", () => {
-        // If a thread ends, its last messages may be lost. Most often they say that the node has
+        // A thread's last messages may be lost when it exits. They usually report that the node has
         // closed.
         receiver?.([{ kind: "closed" }]);
         gone("its port was closed");
@@ -34,7 +34,7 @@ export function openAttachedPort(port: MessagePort): NodePort {
   };
 }
 
-/** Returns the buffers of packed calls. They move to the node's thread. */
+/** Returns the buffers of packed calls, for transfer to the node's thread. */
 export function buffersOfCalls(messages: readonly ToNode[]): ArrayBuffer[] {
   const transfer: ArrayBuffer[] = [];
   for (const message of messages) {

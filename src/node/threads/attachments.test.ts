@@ -13,10 +13,7 @@ interface Told {
   isClosed: boolean;
 }
 
-/**
- * Makes attachments with a node that records what it is asked, and with ports that record what
- * they are told.
- */
+/** Creates attachments with a node and ports that record the messages they receive. */
 function create(): {
   readonly attachments: Attachments;
   readonly asked: ToNode[];
@@ -72,7 +69,7 @@ function watched(call: number, bytes = new Uint8Array(8)): FromNode & { readonly
 
 const watchedIds = (told: Told): number[] => told.messages.flatMap((each) => (each.kind === "watched" ? [each.call] : []));
 
-test("an answer goes to the thread that has asked, and a status goes to every thread once the node has sent it one", () => {
+test("a response goes to the requesting thread, and a status to every thread that has already received one", () => {
   const { attachments, first, attach } = create();
   const one = attach();
   const two = attach();
@@ -106,12 +103,11 @@ test("an answer goes to the thread that has asked, and a status goes to every th
   );
 });
 
-test("each thread gets an event for its own watches, and the last thread takes over the bytes", () => {
+test("each thread gets the events for its own watches, and the bytes are transferred to the last thread", () => {
   const { attachments, first, attach } = create();
   const gone = attach();
   const two = attach();
-  // The lower number attaches later. The thread that takes a buffer must still be the last one
-  // that is told.
+  // The lower number attaches later. The thread that takes a buffer must still be notified last.
   gone.attachment!.receive([{ kind: "close", timeoutMs: 0 }]);
   const one = attach();
   assert.ok(one.firstCall < two.firstCall);
@@ -129,7 +125,7 @@ test("each thread gets an event for its own watches, and the last thread takes o
   }
 });
 
-test("everything that a thread has under way is cancelled when the thread ends, and the next thread with its number hears nothing of it", () => {
+test("a thread's in-flight work is canceled when it exits, and never reaches the next thread with its number", () => {
   const { attachments, asked, attach } = create();
   const { told, attachment, firstCall } = attach();
   const id = (n: number): number => firstCall + n;
@@ -197,12 +193,12 @@ test("everything that a thread has under way is cancelled when the thread ends, 
   assert.equal(attachments.count, 0);
   const next = attach();
   assert.ok(next.firstCall > id(9) && next.firstCall < 2 * ATTACHMENT_IDS);
-  // The thread's own end closes the port once more. This changes nothing.
+  // The thread's own exit closes the port again, which is a no-op.
   attachment!.detach();
   assert.equal(attachments.count, 1);
 });
 
-test("a thread hears it when the node refuses it or ends, and then its port closes", () => {
+test("a thread is notified when the node rejects it or stops, and then its port closes", () => {
   const { attachments, asked, attach } = create();
   const open = attach();
   const told: Told = { messages: [], taken: [], isClosed: false };

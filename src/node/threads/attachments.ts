@@ -1,11 +1,10 @@
 /**
- * Lets several threads of the process use one node. Each thread has a boundary of its own, with its
- * calls, watches, kept leases, pins and credit. Number 0 is the thread that opened the node, and
- * owns it. The others come and go. If one ends, everything that it has left behind is cancelled.
+ * Lets several threads of a process share one node. Each thread has its own boundary, with its own
+ * calls, watches, kept-alive leases, pins and credit. Thread 0 opened the node and owns it. The
+ * others come and go, and whatever one leaves behind when it exits is canceled.
  *
- * Each thread takes the ids of its calls from a range of its own. So the node need not know the
- * threads: this file finds the thread of an answer by its id. It only moves messages, and has no
- * sockets, no clock and no data.
+ * Each thread allocates call IDs from its own range, so this file routes responses by ID and the
+ * node need not know about threads. It only relays messages, and has no sockets, clock or data.
  */
 import { isHeldCall } from "../context/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
@@ -15,28 +14,25 @@ import { EngineError, toWire } from "../../errors.ts";
 /** The port through which the node sends messages to one thread. */
 export interface AttachmentPort {
   /**
-   * Sends messages to thread `own`. Some buffers go to several threads. `taker` has the number of
-   * the thread that may take such a buffer itself; the others get copies.
+   * Sends messages to thread `own`. For a buffer that goes to several threads, `taker` gives the
+   * thread that it may be transferred to. The others get copies.
    */
   post(messages: readonly FromNode[], own: number, taker: ReadonlyMap<ArrayBufferLike, number>): void;
-  /** Closes the port. Nothing is sent afterwards. */
+  /** Closes the port. Nothing is sent afterward. */
   close(): void;
 }
 
 const NO_TAKERS: ReadonlyMap<ArrayBufferLike, number> = new Map();
 
-/** All threads that use one node. */
+/** All the threads that use one node. */
 export class Attachments {
   readonly #first: AttachmentPort;
   readonly #receive: (messages: readonly ToNode[]) => void;
   readonly #attached = new Map<number, Attachment>();
-  /**
-   * The last id that the threads of each number have used. The next thread of that number begins
-   * behind it.
-   */
+  /** The last ID used under each thread number. The next thread with that number continues from there. */
   readonly #lastIds = new Map<number, CallId>();
 
-  /** `first` leads to the thread that opened the node, and `receive` leads to the node. */
+  /** `first` is the port to the thread that opened the node, and `receive` delivers to the node. */
   constructor(options: { readonly first: AttachmentPort; readonly receive: (messages: readonly ToNode[]) => void }) {
     this.#first = options.first;
     this.#receive = options.receive;
@@ -46,7 +42,7 @@ export class Attachments {
     return this.#attached.size;
   }
 
-  /** Attaches one more thread. It hears "opened", with the first of its ids, or "openFailed". */
+  /** Attaches another thread, which receives either "opened", with its first ID, or "openFailed". */
   attach(port: AttachmentPort): Attachment | undefined {
     let own = 1;
     while (this.#attached.has(own)) own++;
@@ -73,14 +69,13 @@ export class Attachments {
     return attachment;
   }
 
-  /** Passes messages of the node on to the threads that they are for. */
+  /** Routes the node's messages to their threads. */
   deliver(messages: readonly FromNode[]): void {
     if (this.#attached.size === 0) return this.#first.post(messages, 0, NO_TAKERS);
     const lists = new Map<number, FromNode[]>();
     const takers = new Map<ArrayBufferLike, number>();
     for (const message of messages) this.#sort(message, lists, takers);
-    // Threads are told in the order of their numbers. So the one that takes a buffer is the last
-    // that is told of it.
+    // Deliver in thread order, so that a buffer is transferred only to its last recipient.
     for (const own of [...lists.keys()].sort((one, other) => one - other)) {
       const list = lists.get(own)!;
       if (own === 0) this.#first.post(list, 0, takers);
@@ -98,7 +93,7 @@ export class Attachments {
     }
     if ("call" in message) {
       const own = ownerOf(message.call);
-      // Watches of several threads may be told the same bytes.
+      // Watches on several threads may share the same bytes.
       if (message.kind === "watched") takers.set(message.bytes.buffer, Math.max(own, takers.get(message.bytes.buffer) ?? 0));
       const isEnd =
         message.kind === "lost" || message.kind === "failed" || (message.kind === "watched" && message.what === "ended");
@@ -116,12 +111,9 @@ export class Attachments {
   }
 }
 
-/** One thread at the node, from its attaching to its end. */
+/** One thread's attachment to the node. */
 export class Attachment {
-  /**
-   * The node's first message to the thread is on its way. From now on the thread also gets the
-   * messages that are for all.
-   */
+  /** Set once the node's first message to the thread is sent. From then on it also receives broadcasts. */
   isOpen = false;
   readonly #own: number;
   readonly #port: AttachmentPort;
@@ -129,8 +121,8 @@ export class Attachment {
   readonly #onEnd: (lastId: CallId) => void;
   readonly #firstCall: CallId;
   /**
-   * Everything that must be cancelled when the thread is gone. The value tells whether the node
-   * holds something for the call after its answer.
+   * Calls to cancel when the thread exits, mapped to whether the node keeps state for them after
+   * responding.
    */
   readonly #calls = new Map<CallId, boolean>();
   #lastId: CallId;
@@ -151,7 +143,7 @@ export class Attachment {
     this.#onEnd = options.onEnd;
   }
 
-  /** Takes messages of the thread. "close" ends the attachment, never the node. */
+  /** Handles the thread's messages. "close" ends the attachment, never the node. */
   receive(messages: readonly ToNode[]): void {
     if (this.#isEnded) return;
     let count = 0;
@@ -172,12 +164,12 @@ export class Attachment {
     this.#calls.set(call, isHeldCall(message));
   }
 
-  /** The node has answered a call. */
+  /** Called when the node has responded to a call. */
   onAnswer(id: CallId): void {
     if (this.#calls.get(id) === false) this.#calls.delete(id);
   }
 
-  /** Forgets a call for which the node holds nothing any more, such as a watch that has ended. */
+  /** Forgets a call for which the node no longer keeps state, such as a watch that has ended. */
   onEnded(id: CallId): void {
     this.#calls.delete(id);
   }
@@ -192,7 +184,7 @@ export class Attachment {
     } else this.#port.post(messages, this.#own, takers);
   }
 
-  /** The thread has closed its end, or is gone. Everything that it has at the node is cancelled. */
+  /** Cancels everything that the thread holds on the node, after it has closed its end or exited. */
   detach(): void {
     if (this.#isEnded) return;
     const ends = [...this.#calls.keys()].map((call): ToNode => ({ kind: "cancel", call }));
@@ -203,7 +195,7 @@ export class Attachment {
     this.end();
   }
 
-  /** The node has ended, or has refused the thread. */
+  /** Called when the node has stopped or has rejected the thread. */
   end(): void {
     if (this.#isEnded) return;
     this.#isEnded = true;

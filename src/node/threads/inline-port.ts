@@ -1,6 +1,6 @@
 /**
- * Runs a node in the caller's own thread, for tests, simulation and bundles. The boundary consists
- * of two function calls then.
+ * Runs a node on the caller's own thread, for tests, simulation and bundles. The boundary is then
+ * just two function calls.
  */
 import type { FromNode, NodePort, ToNode } from "../context/boundary.ts";
 import type { Environment } from "../context/environment.ts";

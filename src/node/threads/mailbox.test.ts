@@ -10,7 +10,7 @@ function ends(): readonly [sender: Mailbox, receiver: Mailbox] {
 
 const write = { kind: "write", call: 2 ** 45, record: Uint8Array.of(1, 2, 3), commands: 2, timeoutMs: 2 ** 53 - 1 } as const;
 
-test("a mailbox holds one write until it is taken, and what was taken does not change afterwards", () => {
+test("a mailbox holds one write until it is taken, and a taken write does not change afterward", () => {
   const [sender, receiver] = ends();
   const other = { ...write, call: 7, record: new Uint8Array(MAILBOX_BYTES_MAX).fill(9) };
   assert.equal(sender.putWrite([write]), true);
@@ -23,7 +23,7 @@ test("a mailbox holds one write until it is taken, and what was taken does not c
   assert.ok(first[0]!.record.buffer instanceof ArrayBuffer);
 });
 
-test("a mailbox refuses what it could not give back whole", () => {
+test("a mailbox rejects what it could not return intact", () => {
   const [sender] = ends();
   for (const flag of ["inSessions", "isUrgent", "isOfAccounts", "isWide", "isRelayed"])
     assert.equal(sender.putWrite([{ ...write, [flag]: true }]), false);
@@ -33,7 +33,7 @@ test("a mailbox refuses what it could not give back whole", () => {
   assert.equal(sender.putAnswer([{ kind: "closed" }]), false);
 });
 
-test("the answer to a write comes back as it was put", () => {
+test("a write's response round-trips", () => {
   const [sender, receiver] = ends();
   const answer = { kind: "written", call: 5, results: Uint8Array.of(0, 4, 5, 6).subarray(1) } as const;
   assert.equal(sender.putAnswer([answer, { kind: "closed" }]), false);
@@ -41,12 +41,12 @@ test("the answer to a write comes back as it was put", () => {
   assert.deepEqual(receiver.takeAnswer(), [answer]);
 });
 
-test("writes that arrive during each turn do not keep the event loop from other work", async (context) => {
+test("writes that arrive during every iteration do not starve the event loop", async (context) => {
   const [sender, receiver] = ends();
   const { port1, port2 } = new MessageChannel();
   context.after(() => port1.close());
   let turns = 0;
-  // Another writer's call comes while the node syncs.
+  // Another writer's call arrives while the node is syncing.
   const turn = (): void => {
     turns++;
     if (sender.putWrite([write])) port1.postMessage(MAILBOX_FILLED, []);

@@ -1,21 +1,21 @@
 /**
- * A shortcut for a short write that travels alone to the node's thread, and for its answer.
+ * A fast path for a single small write to the node's thread, and for its response.
  *
- * A message of objects and a buffer takes several times as long as a message that is a number. So
- * the sender puts the content into shared memory, and posts only MAILBOX_FILLED. That message has
- * its place among all others, so the order is kept. A mailbox holds one content. Until the receiver
- * has copied it out, ordinary messages are sent.
+ * Posting objects and a buffer takes several times as long as posting a number, so the sender puts
+ * the payload in shared memory and posts only MAILBOX_FILLED, which stays in order with all other
+ * messages. A mailbox holds one payload, and ordinary messages are used until the receiver has
+ * copied it out.
  */
 import type { FromNode, ToNode } from "../context/boundary.ts";
 import type { Call } from "../context/call-table.ts";
 import type { Node } from "../node.ts";
 
-/** The message that says that the mailbox has its content. */
+/** Signals that the mailbox holds a payload. */
 export const MAILBOX_FILLED = 0;
 
-/** For longer bytes, two copies cost more than moving their buffer. */
+/** Above this size, two copies cost more than transferring the buffer. */
 export const MAILBOX_BYTES_MAX = 2_048;
-/** The flag takes the first 8 bytes, and the numbers follow. */
+/** The flag occupies the first 8 bytes, followed by the numbers. */
 const NUMBERS = 4;
 const BYTES_AT = 8 + NUMBERS * 8;
 
@@ -23,10 +23,10 @@ export function createMailboxMemory(): SharedArrayBuffer {
   return new SharedArrayBuffer(BYTES_AT + MAILBOX_BYTES_MAX);
 }
 
-/** One direction between two threads. Each of the two makes an object on the same memory. */
+/** One direction between two threads. Each creates its own instance over the same memory. */
 export class Mailbox {
   readonly #isFull: Int32Array;
-  /** The length of the bytes, the id of the call, and for a write its commands and its timeout. */
+  /** The payload length, the call ID and, for a write, its command count and timeout. */
   readonly #numbers: Float64Array;
   readonly #bytes: Uint8Array;
 
@@ -36,12 +36,12 @@ export class Mailbox {
     this.#bytes = new Uint8Array(memory, BYTES_AT);
   }
 
-  /** Tells whether a content waits for the receiver. */
+  /** Whether a payload is waiting for the receiver. */
   get isFull(): boolean {
     return Atomics.load(this.#isFull, 0) !== 0;
   }
 
-  /** Returns true if the mailbox has taken the messages. Then MAILBOX_FILLED must be posted. */
+  /** Returns true if the mailbox accepted the messages, in which case the caller must post MAILBOX_FILLED. */
   putWrite(messages: readonly ToNode[]): boolean {
     const write = messages[0];
     if (messages.length !== 1 || write?.kind !== "write") return false;
@@ -50,7 +50,10 @@ export class Mailbox {
     return this.#put(write.record, write.call, write.commands, write.timeoutMs);
   }
 
-  /** The result has every field, so a new one does not compile until putWrite() has learnt of it. */
+  /**
+   * The return type requires every field, so that adding one fails to compile until putWrite()
+   * handles it.
+   */
   takeWrite(): readonly Required<Call<"write">>[] {
     const call = this.#numbers[1]!;
     const commands = this.#numbers[2]!;
@@ -72,7 +75,7 @@ export class Mailbox {
     ];
   }
 
-  /** Does the same as putWrite() for the answer to a write. */
+  /** Like putWrite(), for a write's response. */
   putAnswer(messages: readonly FromNode[]): boolean {
     const answer = messages[0];
     return messages.length === 1 && answer?.kind === "written" && this.#put(answer.results, answer.call, 0, 0);
@@ -95,7 +98,7 @@ export class Mailbox {
     return true;
   }
 
-  /** Returns a copy of the bytes, and frees the mailbox. The numbers must be read before. */
+  /** Returns a copy of the payload and frees the mailbox. Read the numbers first. */
   #take(): Uint8Array {
     const bytes = this.#bytes.slice(0, this.#numbers[0]);
     Atomics.store(this.#isFull, 0, 0);
@@ -104,9 +107,9 @@ export class Mailbox {
 }
 
 /**
- * Returns what takes a write from the mailbox. A write gets a turn at once, unless it has come during
- * such a turn. Node.js delivers up to 1,000 messages of a port before it looks at anything else. So
- * two writers could otherwise keep all other threads, the links and the disk waiting.
+ * Returns the handler for mailbox writes. A write triggers an immediate iteration unless it arrived
+ * during one. Node.js delivers up to 1,000 messages from a port before doing anything else, so two
+ * writers could otherwise starve all other threads, the peer connections and the disk.
  */
 export function writeReceiver(node: Pick<Node, "receive" | "receiveAtOnce">, writes: Mailbox): () => void {
   let isFollowing = false;

@@ -1,7 +1,7 @@
 /**
- * Runs a node in a thread of its own. So a blocked application loses neither leadership nor leases.
- * The thread starts without execArgv and with an empty environment, which keeps the application's
- * agents and loaders out of it.
+ * Runs a node on its own thread, so that a blocked application loses neither leadership nor leases.
+ * The thread starts without execArgv and with an empty environment, which keeps out the
+ * application's instrumentation and loaders.
  */
 import { extname } from "node:path";
 import { MessageChannel, Worker } from "node:worker_threads";
@@ -14,7 +14,7 @@ import { VERSION } from "../../version.ts";
 import { createMailboxMemory, Mailbox, MAILBOX_FILLED } from "./mailbox.ts";
 import type { AttachOrder, WorkerStart } from "./worker.ts";
 
-/** Throws INVALID_ARGUMENT where a file of the threads is missing. */
+/** Throws INVALID_ARGUMENT if a worker file is missing. */
 export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined): NodePort {
   const file = workerUrl ?? nodeThreadFile();
   const diskFile = workerUrl === undefined ? diskThreadFile() : besideWorker(workerUrl);
@@ -65,7 +65,7 @@ export function openNodeThread(options: NodeOptions, workerUrl: URL | undefined)
 }
 
 /**
- * The disk's file lies beside the node's and ends as it does: /app/worker.mjs has
+ * The disk worker is next to the node's and has the same extension: /app/worker.mjs uses
  * /app/disk-worker.mjs.
  */
 function besideWorker(workerUrl: URL): URL {

@@ -1,6 +1,6 @@
 /**
- * The entry point of a node's own thread. It connects the node with the real clock, the disk's
- * thread and the links, and with the threads that call it.
+ * Entry point of the node's thread. Connects the node to the real clock, the disk thread, its peers
+ * and its callers' threads.
  */
 import { parentPort, workerData, type MessagePort } from "node:worker_threads";
 import { asEngineError, toWire } from "../../errors.ts";
@@ -13,19 +13,17 @@ import { Node } from "../node.ts";
 import { createEnvironment } from "../real-environment.ts";
 import { checkThreadVersion } from "../../thread-files.ts";
 
-/** The data with which the thread is started. */
+/** The thread's startup data. */
 export interface WorkerStart {
-  /** This is the version of the package that starts the thread. */
+  /** Version of the package that starts the thread. */
   readonly version: string;
   readonly options: NodeOptions;
   readonly diskWorkerUrl: string;
-  /** The memory of the mailboxes between this thread and the one that starts it. */
+  /** Shared memory for the mailboxes between this thread and its parent. */
   readonly mailboxes: { readonly writes: SharedArrayBuffer; readonly answers: SharedArrayBuffer };
 }
 
-/**
- * Attaches one more thread, which is behind this port. All other messages to this thread are calls.
- */
+/** Attaches the thread at the other end of this port. All other messages to this thread are calls. */
 export interface AttachOrder {
   readonly attach: MessagePort;
 }
@@ -33,7 +31,7 @@ export interface AttachOrder {
 const port = parentPort;
 if (port !== null) {
   const { version, options, diskWorkerUrl, mailboxes } = workerData as WorkerStart;
-  // The mailboxes are used only after the version was checked. Another version may have none.
+  // The mailboxes are used only after the version check, because another version may not have them.
   let answers: Mailbox | undefined;
   let node: Node | undefined;
   const attachments = new Attachments({
@@ -58,7 +56,8 @@ if (port !== null) {
         else if ("attach" in message) attach(attachments, message.attach);
         else opened.receive(message);
       });
-      // The end of this thread frees the directory, also after a crash. Other threads must not go on reading the shared memory.
+      // This thread's exit releases the directory, even after a crash, so other threads must stop
+      // reading the shared memory.
       process.once("exit", () => opened.kill());
     },
     (error: unknown) => deliver([{ kind: "openFailed", error: toWire(asEngineError(error)) }, { kind: "closed" }]),
@@ -68,11 +67,11 @@ if (port !== null) {
 function attach(attachments: Attachments, attached: MessagePort): void {
   const attachment = attachments.attach(portTo(attached));
   attached.on("message", (messages: readonly ToNode[]) => attachment?.receive(messages));
-  // The other thread has ended, for whatever reason.
+  // The other thread has exited, for whatever reason.
   attached.once("close", () => attachment?.detach());
 }
 
-/** `putInMailbox` returns true if a mailbox to that thread has taken the messages. */
+/** `putInMailbox` returns true if a mailbox to that thread accepted the messages. */
 function portTo(to: MessagePort, putInMailbox?: (messages: readonly FromNode[]) => boolean): AttachmentPort {
   return {
     post: (messages, own, takers) => {
@@ -80,8 +79,8 @@ function portTo(to: MessagePort, putInMailbox?: (messages: readonly FromNode[]) 
       const transfer = new Set<ArrayBuffer>();
       for (const message of messages) {
         const bytes = bytesOfAnswer(message);
-        // A buffer may leave this thread only if it belongs to the message. The buffers of watches
-        // do, even if several messages are views of one.
+        // Transfer a buffer only if the message owns it. Watch buffers qualify even when several
+        // messages are views of one.
         const isOwn = bytes !== undefined && bytes.byteLength > 0 && (bytes.byteOffset === 0 || message.kind === "watched");
         if (!isOwn || !(bytes.buffer instanceof ArrayBuffer)) continue;
         const taker = takers.get(bytes.buffer);

@@ -1,6 +1,6 @@
 /**
- * Opens a user's state machine. It comes from a module that is loaded in the node's thread, or from
- * a function in the caller's thread.
+ * Opens a custom state machine, from a module loaded on the node's thread or a function on the
+ * caller's thread.
  */
 import type { StateMachineModule } from "../context/node-options.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
@@ -8,14 +8,13 @@ import type { OpenStateMachine, StateMachine } from "../context/state-machine.ts
 
 /**
  * Loads the module and opens its state machine. Rejects with INVALID_ARGUMENT if the module cannot
- * be loaded, if its default export is not a function, or if that function does not return a state
- * machine.
+ * be loaded, or its default export is not a function that returns a state machine.
  */
 export async function loadStateMachine({ module, options }: StateMachineModule, dataDir: string): Promise<StateMachine> {
   let loaded: { readonly default?: unknown };
   try {
-    // These comments make bundlers leave the import as it is. The module belongs to the user, and
-    // its path is known only when the program runs.
+    // The magic comments make bundlers leave this import alone, since the user's module path is
+    // known only at runtime.
     loaded = (await import(/* webpackIgnore: true */ /* @vite-ignore */ module)) as { readonly default?: unknown };
   } catch (cause) {
     throw refused(`${module} cannot be loaded: ${String(cause)}`, cause);
@@ -25,8 +24,8 @@ export async function loadStateMachine({ module, options }: StateMachineModule, 
 }
 
 /**
- * Calls the function that opens a state machine. Rejects with INVALID_ARGUMENT if the function
- * throws, or if it does not return a state machine.
+ * Calls a state machine factory. Rejects with INVALID_ARGUMENT if it throws or does not return a
+ * state machine.
  */
 export async function openStateMachine<Options>(
   open: OpenStateMachine<Options>,

@@ -13,7 +13,7 @@ function readAll(reader: OpaqueReader): Uint8Array[] {
   return all;
 }
 
-test("commands are read as they were written, after the space for headers", () => {
+test("commands round-trip after the space reserved for headers", () => {
   fc.assert(
     fc.property(items, fc.constantFrom(0, BATCH_PREFIX_BYTES), (commands, prefixBytes) => {
       const batch = new OpaqueBatch(prefixBytes);
@@ -31,7 +31,7 @@ test("commands are read as they were written, after the space for headers", () =
   );
 });
 
-test("the reader returns the complete commands of damaged bytes, and never throws", () => {
+test("the reader returns the complete commands in corrupt bytes and never throws", () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
       const read = readAll(new OpaqueReader(bytes));
@@ -41,7 +41,7 @@ test("the reader returns the complete commands of damaged bytes, and never throw
   );
 });
 
-test("answers and refusals are read as they were written", () => {
+test("results and rejections round-trip", () => {
   fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.constantFrom("answer" as const, "refused" as const), fc.uint8Array()), { maxLength: 20 }),
@@ -63,7 +63,7 @@ test("answers and refusals are read as they were written", () => {
   );
 });
 
-test("an answer that would make the answers of a batch too large is left out, and the answers after it still come", () => {
+test("a result that would exceed the batch's size limit is omitted, and later results are still returned", () => {
   let length = 0;
   const told: number[] = [];
   const sink = {

@@ -1,28 +1,28 @@
 /**
- * Packs the commands, queries and answers of users' state machines one after another. The engine
- * does not look into their bytes.
+ * Encodes sequences of commands, queries and results for custom state machines. Their bytes are
+ * opaque to the engine.
  *
  *   command, query   u32 length in bytes | bytes
- *   answer           u8 outcome | u32 length in bytes | bytes
+ *   result           u8 outcome | u32 length in bytes | bytes
  *
- * Outcome 0 is an answer. Outcome 1 is a refusal, and the bytes are its text. Outcome 2 means that
- * the answer was left out because it did not fit. The answers of a batch of commands come after an
- * f64, the index of the batch's entry.
+ * Outcome 0 is success, 1 is a rejection whose bytes are its message, and 2 means that the result
+ * was omitted because it did not fit. A command batch's results are preceded by an f64, the index
+ * of the batch's entry.
  */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 
 const LENGTH_BYTES = 4;
 const ANSWER_HEADER_BYTES = 5;
 
-/** The greatest number of commands in one batch. */
+/** Maximum number of commands per batch. */
 export const OPAQUE_COMMANDS_MAX = 65_536;
 /**
- * The greatest size of all answers of one batch together, in bytes. An answer that does not fit is
- * left out, and its caller gets an error.
+ * Maximum total size of one batch's results, in bytes. A result that does not fit is omitted, and
+ * its caller gets an error.
  */
 export const OPAQUE_ANSWERS_BYTES_MAX: number = 64 << 20;
 
-/** The size of a new buffer of commands, in bytes. */
+/** Initial size of a command buffer, in bytes. */
 const CAPACITY_BYTES = 4_096;
 
 /** Packs commands or queries into a buffer that can be sent to another thread. */
@@ -32,7 +32,7 @@ export class OpaqueBatch {
   #length: number;
   count = 0;
 
-  /** Leaves `prefixBytes` bytes free at the start, for headers. */
+  /** Reserves `prefixBytes` bytes at the start for headers. */
   constructor(prefixBytes: number = BATCH_PREFIX_BYTES) {
     this.#length = prefixBytes;
   }
@@ -56,9 +56,9 @@ export class OpaqueBatch {
   }
 
   /**
-   * Returns the packed bytes. They begin at the start of their buffer, and less than half of that
-   * buffer is unused. This matters because the log keeps entries in memory as they are, and counts
-   * only their length. Nothing may be added after this call.
+   * Returns the packed bytes, which start at offset 0 of a buffer that is more than half used. That
+   * matters because the log retains entries in memory as they are but accounts only for their
+   * length. Nothing may be added afterward.
    */
   finish(): Uint8Array<ArrayBuffer> {
     const length = this.#length;
@@ -66,7 +66,7 @@ export class OpaqueBatch {
   }
 }
 
-/** Reads packed commands or queries. It stops early if the bytes are not valid. */
+/** Reads packed commands or queries, stopping early at invalid bytes. */
 export class OpaqueReader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
@@ -77,7 +77,7 @@ export class OpaqueReader {
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   }
 
-  /** Returns the next command as a view. Returns undefined if no complete one is left. */
+  /** Returns a view of the next command, or undefined if no complete one remains. */
   next(): Uint8Array | undefined {
     const left = this.#bytes.byteLength - this.#at - LENGTH_BYTES;
     if (left < 0) return undefined;
@@ -92,7 +92,7 @@ export class OpaqueReader {
 export type AnswerOutcome = "answer" | "refused" | "leftOut";
 const OUTCOMES: readonly AnswerOutcome[] = ["answer", "refused", "leftOut"];
 
-/** Reads packed answers. There is one answer for each command. */
+/** Reads packed results, one per command. */
 export class OpaqueAnswers {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
@@ -104,15 +104,12 @@ export class OpaqueAnswers {
     this.#at = offset;
   }
 
-  /**
-   * Returns the index that is in front of the answers of a batch of commands. The answers begin 8
-   * bytes later.
-   */
+  /** Returns the entry index that precedes a command batch's results, which start 8 bytes later. */
   static indexOf(results: Uint8Array): number {
     return new DataView(results.buffer, results.byteOffset, results.byteLength).getFloat64(0, true);
   }
 
-  /** Returns the next answer, with its bytes as a view. Returns undefined if none is left. */
+  /** Returns the next result with a view of its bytes, or undefined if none remains. */
   next(): { readonly outcome: AnswerOutcome; readonly bytes: Uint8Array } | undefined {
     if (this.#at + ANSWER_HEADER_BYTES > this.#bytes.byteLength) return undefined;
     const outcome = OUTCOMES[this.#view.getUint8(this.#at)] ?? "refused";
@@ -122,7 +119,7 @@ export class OpaqueAnswers {
   }
 }
 
-/** The buffer into which answers are packed. ByteWriter in core/bytes.ts fits. */
+/** The buffer that results are packed into. ByteWriter in core/bytes.ts satisfies this interface. */
 export interface AnswerSink {
   readonly length: number;
   u8(value: number): void;
@@ -132,10 +129,7 @@ export interface AnswerSink {
 
 const NOTHING = new Uint8Array(0);
 
-/**
- * Packs one answer. It leaves out the bytes if all answers of the batch together would be too
- * large.
- */
+/** Packs one result, omitting its bytes if the batch's results would be too large in total. */
 export function writeOpaqueAnswer(sink: AnswerSink, outcome: "answer" | "refused", bytes: Uint8Array): void {
   const fits = sink.length + bytes.byteLength <= OPAQUE_ANSWERS_BYTES_MAX;
   const told = fits ? bytes : NOTHING;

@@ -1,6 +1,6 @@
 /**
- * Tests users' state machines in real nodes that make snapshots often: what is restored, and what
- * happens if a machine fails to make or to restore a snapshot.
+ * Tests user state machines in real nodes that snapshot often: what is restored, and what happens
+ * if taking or restoring a snapshot fails.
  */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
@@ -29,10 +29,7 @@ interface Opened {
   readonly logged: readonly LogRecord[];
 }
 
-/**
- * Opens a node that makes a snapshot whenever the log behind the last one is longer than
- * `snapshotLogBytesMin`.
- */
+/** Opens a node that takes a snapshot whenever the log since the last one exceeds `snapshotLogBytesMin`. */
 async function open(
   dataDir: string,
   options: TallyOptions = {},
@@ -55,13 +52,13 @@ async function open(
 }
 
 async function fill(node: LocalRaftNode, count: number): Promise<void> {
-  // The proposals wait for each other, so that each gets an entry of its own.
+  // Propose sequentially so that each command gets its own entry.
   // oxlint-disable-next-line no-await-in-loop -- that is the point
   for (let i = 0; i < count; i++) await node.propose(bytes(`${i} ${"x".repeat(100)}`));
 }
 
 for (const isAsync of [false, true]) {
-  test(`a node that is opened again restores its machine from a snapshot ${isAsync ? "of promised pieces" : "of pieces"} and applies the rest`, async () => {
+  test(`a reopened node restores its state machine from a snapshot ${isAsync ? "of promised pieces" : "of pieces"} and applies the rest`, async () => {
     const dataDir = `restored ${isAsync}`;
     const first = await open(dataDir, { isAsync });
     await fill(first.node, 200);
@@ -77,7 +74,7 @@ for (const isAsync of [false, true]) {
 }
 
 for (const restore of ["throws", "stops early"] as const) {
-  test(`a node does not open, and its error names the snapshot, if its machine's restore ${restore}`, async () => {
+  test(`a node fails to open, naming the snapshot, if its state machine's restore ${restore}`, async () => {
     const dataDir = `restore ${restore}`;
     const first = await open(dataDir);
     await fill(first.node, 200);
@@ -88,7 +85,7 @@ for (const restore of ["throws", "stops early"] as const) {
       if (restore === "throws") assert.match(error.message, /will not restore/);
       return true;
     });
-    // The failed opening has changed nothing in the directory, and has not left it locked.
+    // The failed open left the directory unchanged and unlocked.
     const again = await open(dataDir);
     assert.equal(again.machine.texts.length > 0, true);
     await again.node.close();
@@ -96,7 +93,7 @@ for (const restore of ["throws", "stops early"] as const) {
 }
 
 for (const snapshot of ["throws", "throws later", "gives text"] as const) {
-  test(`a node keeps its log, and logs an error, if its machine's snapshot ${snapshot}`, async () => {
+  test(`a node keeps its log and logs an error if its state machine's snapshot ${snapshot}`, async () => {
     const dataDir = `snapshot ${snapshot}`;
     const first = await open(dataDir, { snapshot });
     await fill(first.node, 200);
@@ -113,7 +110,7 @@ for (const snapshot of ["throws", "throws later", "gives text"] as const) {
   });
 }
 
-test("many commands of one entry are applied in small groups, and are answered together", async () => {
+test("the commands of a large entry are applied in small groups, and their results are returned together", async () => {
   const { node, machine } = await open("pieces", {}, 1 << 30);
   const sizes: number[] = [];
   const apply = machine.apply.bind(machine);
@@ -127,7 +124,7 @@ test("many commands of one entry are applied in small groups, and are answered t
   await node.close();
 });
 
-test("over real links all members apply the same commands, even if a machine changes the bytes or a member lags", async () => {
+test("over real connections, all members apply the same commands even if a state machine mutates them or a member lags", async () => {
   const cluster = await LocalCluster.create(["n1", "n2", "n3"]);
   const { bootstrap } = cluster;
   const join3 = (name: string): Promise<Opened> =>
@@ -156,7 +153,7 @@ test("over real links all members apply the same commands, even if a machine cha
     assert.equal(again.machine.restored >= 1, true, "the entries that the member lacked were gone");
     assert.deepEqual(again.machine.texts, n1.machine.texts);
     assert.deepEqual(n2.machine.texts, n1.machine.texts);
-    // The logs must still have the commands as they were proposed, although each machine overwrites
+    // The logs must still hold the commands as proposed, even though each state machine overwrites
     // its copies.
     await Promise.all(opened.map(({ node }) => node.close()));
     const reopened = await Promise.all(Object.keys(bootstrap).map(join3));

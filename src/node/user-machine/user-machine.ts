@@ -1,7 +1,6 @@
 /**
- * Calls a user's state machine. Every call goes through this class. It checks the answers of the
- * machine, and turns its exceptions into errors that the node understands. user-state.ts decides
- * what the node does after such an error.
+ * Wraps every call to a custom state machine, validating its results and translating its exceptions
+ * into engine errors. user-state.ts decides how the node reacts to them.
  */
 import { readPages } from "../../storage/image.ts";
 import { EngineError } from "../../errors.ts";
@@ -11,17 +10,14 @@ import type { StateHost } from "../context/replicated-state.ts";
 import type { Command, StateMachine } from "../context/state-machine.ts";
 import { UserSnapshotReader, UserSnapshotSource } from "./user-snapshot.ts";
 
-/**
- * A call that takes longer than SLOW_MS is logged, but not more often than once in
- * SLOW_TOLD_EVERY_MS.
- */
+/** Calls slower than SLOW_MS are logged, at most once per SLOW_TOLD_EVERY_MS. */
 const SLOW_MS = 100;
 const SLOW_TOLD_EVERY_MS = 10_000;
 
 export class UserMachine {
-  /** The name of the machine in messages. */
+  /** The machine's name in messages. */
   readonly name: string;
-  /** Logs faults and slow calls. It is set to the node's log when the node has one. */
+  /** Logs faults and slow calls. Set to the node's logger once it has one. */
   log: StateHost["log"] = () => {};
   readonly #machine: StateMachine;
   readonly #clock: Clock;
@@ -35,8 +31,8 @@ export class UserMachine {
   }
 
   /**
-   * Applies commands. Throws INTERNAL if the machine throws, or if it does not return bytes for
-   * each command. The error names the machine and the entry.
+   * Applies commands. Throws INTERNAL, naming the machine and the entry, if the machine throws or
+   * does not return bytes for every command.
    */
   apply(commands: readonly Command[], index: number): readonly Uint8Array[] {
     const began = this.#clock.now();
@@ -60,8 +56,8 @@ export class UserMachine {
   }
 
   /**
-   * Answers a query. Throws what the machine throws, or a TypeError if the answer is not a
-   * Uint8Array.
+   * Evaluates a query. Propagates the machine's exceptions, and throws a TypeError if the result is
+   * not a Uint8Array.
    */
   read(query: Uint8Array): Uint8Array {
     const began = this.#clock.now();
@@ -74,7 +70,7 @@ export class UserMachine {
     }
   }
 
-  /** Begins an image of the machine. Throws what the machine throws. */
+  /** Starts a snapshot. Propagates the machine's exceptions. */
   snapshot(): UserSnapshotSource {
     const began = this.#clock.now();
     try {
@@ -85,7 +81,7 @@ export class UserMachine {
   }
 
   /**
-   * Gives the pieces of an image to the machine. Rejects with CORRUPT if the image is damaged, or
+   * Feeds a snapshot's chunks to the machine. Rejects with CORRUPT if the snapshot is damaged, or
    * with INTERNAL if the machine throws or does not read it to the end.
    */
   async restore(store: StateStore): Promise<void> {
@@ -129,7 +125,7 @@ export class UserMachine {
     stream.isWhole = true;
   }
 
-  /** Makes a restore that is under way fail at its next piece. */
+  /** Makes a running restore fail at its next chunk. */
   endRestoring(): void {
     this.#closing = true;
   }
@@ -158,7 +154,7 @@ export class UserMachine {
   }
 }
 
-/** Returns the text of anything that was thrown. Its own conversion to text may throw too. */
+/** Converts any thrown value to a string, even if its own conversion throws. */
 export function describeThrown(error: unknown): string {
   try {
     return String(error);

@@ -33,7 +33,7 @@ async function* later(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Array>
 
 const pieces = fc.array(fc.uint8Array({ maxLength: 60 }), { maxLength: 10 });
 
-test("a machine gets its own bytes back, however they were cut into pieces and slices", async () => {
+test("a state machine gets its own bytes back, however they were chunked and sliced", async () => {
   await fc.assert(
     fc.asyncProperty(
       pieces,
@@ -50,7 +50,7 @@ test("a machine gets its own bytes back, however they were cut into pieces and s
   );
 });
 
-test("a stream that is cut, changed or of another kind is refused", async () => {
+test("a stream that is truncated, corrupted or of another kind is rejected", async () => {
   const bytes = await stream(new UserSnapshotSource([new Uint8Array([1, 2, 3, 4, 5])], still), 64);
   assert.equal(follow(bytes, []).wrong, undefined);
   for (let length = 0; length < bytes.byteLength; length++)
@@ -68,7 +68,7 @@ test("a stream that is cut, changed or of another kind is refused", async () => 
   assert.match(follow(newer, []).wrong ?? "", /version is 2/);
 });
 
-test("the first piece is requested at once, so that a generator copies its state in time", async () => {
+test("the first chunk is requested immediately, so that a generator copies its state in time", async () => {
   const state = ["a"];
   function* image(): Generator<Uint8Array> {
     const copy = state.slice();
@@ -86,7 +86,7 @@ test("a slow source returns the bytes that it has so far", async () => {
   assert.equal((await source.read(100))?.byteLength, 10);
 });
 
-test("an image of the wrong type causes an error, and a cancelled source ends its generator", async () => {
+test("a snapshot of the wrong type is an error, and canceling a source closes its generator", async () => {
   assert.throws(() => new UserSnapshotSource(undefined as never, still), /nothing that can be iterated/);
   await assert.rejects(new UserSnapshotSource(["text"] as never, still).read(100), /not a Uint8Array/);
   let ended = 0;

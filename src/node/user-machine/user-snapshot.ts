@@ -1,7 +1,6 @@
 /**
- * The format of the snapshot of a user's state machine. The machine's bytes are between a header
- * and a checksum. So a damaged or incomplete snapshot is found, and so is a snapshot of another
- * kind.
+ * The snapshot format for custom state machines. A header and a checksum frame the machine's bytes,
+ * to detect snapshots that are damaged, truncated or of another kind.
  *
  *   u32 magic "duss" | u32 version 1 | the machine's bytes | u32 CRC of the machine's bytes
  */
@@ -11,42 +10,35 @@ import type { SnapshotSource, StateRestoring } from "../context/replicated-state
 export const USER_SNAPSHOT_HEAD_BYTES = 8;
 export const USER_SNAPSHOT_FOOT_BYTES = 4;
 export const USER_SNAPSHOT_VERSION = 1;
-/** The text "duss" as a little-endian number. */
+/** "duss" as a little-endian integer. */
 const MAGIC = 0x73737564;
-/**
- * A read() that has taken this long returns the bytes that it has so far. So the node can do its
- * other work.
- */
+/** After this long, read() returns what it has so far, to yield to the node's other work. */
 const SLICE_MS_MAX = 2;
 
-/** The iterator that a machine has given. It may be synchronous or asynchronous. */
+/** The machine's iterator, either synchronous or asynchronous. */
 interface PieceIterator {
   next(): IteratorResult<Uint8Array, unknown> | Promise<IteratorResult<Uint8Array, unknown>>;
   return?(): unknown;
 }
 
-/**
- * Reads the image of a machine in slices of the size that the disk takes. Small pieces are joined,
- * and large ones are cut.
- */
+/** Rechunks a machine's snapshot into disk-sized slices, coalescing small chunks and splitting large ones. */
 export class UserSnapshotSource implements SnapshotSource {
   readonly #pieces: PieceIterator;
   readonly #now: () => number;
   #first: IteratorResult<Uint8Array, unknown> | Promise<IteratorResult<Uint8Array, unknown>> | undefined;
-  /** The rest of a piece that did not fit into the last slice. */
+  /** The remainder of a chunk that did not fit in the last slice. */
   #rest: Uint8Array | undefined;
   #crc = 0;
   #begun = false;
   #exhausted = false;
   #ended = false;
 
-  /** Asks the machine for the first piece at once. Throws what the machine throws. */
+  /** Pulls the first chunk immediately. Propagates the machine's exceptions. */
   constructor(image: Iterable<Uint8Array> | AsyncIterable<Uint8Array>, now: () => number) {
     this.#now = now;
     this.#pieces = iteratorOf(image);
     this.#first = this.#pieces.next();
-    // If the promise rejects, the first read() reports it. Until then, the rejection must not count
-    // as unhandled.
+    // The first read() reports a rejection. Keep it from counting as unhandled until then.
     if (this.#first instanceof Promise) this.#first.catch(() => {});
   }
 
@@ -82,7 +74,7 @@ export class UserSnapshotSource implements SnapshotSource {
     return slice.subarray(0, at);
   }
 
-  /** Returns the next piece, or undefined at the end. */
+  /** Returns the next chunk, or undefined at the end. */
   async #next(): Promise<Uint8Array | undefined> {
     const first = this.#first;
     this.#first = undefined;
@@ -100,15 +92,15 @@ export class UserSnapshotSource implements SnapshotSource {
     this.#ended = this.#exhausted = true;
     try {
       const returned = this.#pieces.return?.();
-      if (returned instanceof Promise) returned.catch(() => {}); // The image is not needed any more.
+      if (returned instanceof Promise) returned.catch(() => {}); // The snapshot is no longer needed.
     } catch {
-      // The image is not needed any more.
+      // The snapshot is no longer needed.
     }
   }
 }
 
 function iteratorOf(image: Iterable<Uint8Array> | AsyncIterable<Uint8Array>): PieceIterator {
-  // Users write the machine, so the type of what it returns must be checked.
+  // The machine is user code, so its return type cannot be trusted.
   const given = image as Partial<Iterable<Uint8Array> & AsyncIterable<Uint8Array>> | null | undefined;
   const iterator = given?.[Symbol.asyncIterator]?.() ?? given?.[Symbol.iterator]?.();
   if (iterator === undefined) throw new TypeError("snapshot() returned nothing that can be iterated");
@@ -122,18 +114,18 @@ function writeHead(slice: Uint8Array<ArrayBuffer>): void {
 }
 
 /**
- * Reads a snapshot stream. Returns the machine's bytes in it, and checks at the end that the stream
- * is complete.
+ * Extracts the machine's bytes from a snapshot stream, and verifies at the end that the stream is
+ * complete.
  */
 export class UserSnapshotReader {
-  /** The last bytes that have come so far. They may be the checksum. */
+  /** The trailing bytes so far, which may turn out to be the checksum. */
   #held: Uint8Array = new Uint8Array(0);
   #headed = false;
   #crc = 0;
 
   /**
-   * Takes the next bytes of the stream. Returns those machine's bytes that cannot be the checksum,
-   * as a view or a copy. Returns a text if something is wrong.
+   * Consumes the next bytes of the stream. Returns, as a view or a copy, the payload bytes that
+   * cannot be the checksum, or an error message.
    */
   write(bytes: Uint8Array): Uint8Array | string {
     let all = bytes;
@@ -160,7 +152,7 @@ export class UserSnapshotReader {
     return certain;
   }
 
-  /** Runs after all bytes were written. Returns a text if something is wrong. */
+  /** Call after the last write. Returns an error message if the stream is invalid. */
   finish(): string | undefined {
     const held = this.#held;
     if (!this.#headed || held.byteLength < USER_SNAPSHOT_FOOT_BYTES) return "it ends too early";
@@ -170,8 +162,8 @@ export class UserSnapshotReader {
 }
 
 /**
- * Checks a snapshot stream while it is written to the disk. The machine gets the snapshot only
- * after the log has named it.
+ * Validates a snapshot stream while it is written to disk. The machine receives the snapshot only
+ * after the log references it.
  */
 export class UserRestoring implements StateRestoring {
   readonly #reader = new UserSnapshotReader();

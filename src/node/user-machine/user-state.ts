@@ -1,14 +1,14 @@
 /**
- * Uses a user's own state machine as the state of a node.
+ * Adapts a custom state machine to serve as a node's replicated state.
  *
- * The machine may be slow or faulty. If it throws while it applies an entry, or returns wrong
- * answers, the node stops with an error that names the machine and the entry. It gets the commands
- * of an entry, the queries and the pieces of an image in small shares. It gets copies of the
- * commands, so it cannot change the log.
+ * The machine may be slow or buggy. If it throws while applying an entry or returns invalid
+ * results, the node stops with an error that names the machine and the entry. Commands, queries and
+ * snapshot chunks are fed to it in small slices. It receives copies of the commands, so it cannot
+ * corrupt the log.
  *
- * There is one machine for as long as the node is open. Before the machine restores a snapshot from
- * the leader, the snapshot is on this disk and the log has named it. Nothing is applied or read
- * until the machine has restored it.
+ * One machine instance lives for as long as the node is open. A snapshot from the leader is written
+ * to local disk and referenced by the log before the machine restores it, and nothing is applied or
+ * read until the restore completes.
  */
 import { ByteWriter } from "../../core/bytes.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
@@ -29,13 +29,13 @@ import type { Command } from "../context/state-machine.ts";
 import { describeThrown, type UserMachine } from "./user-machine.ts";
 import { UserRestoring } from "./user-snapshot.ts";
 
-/** The greatest number of commands in one call of apply(). */
+/** Maximum number of commands per apply() call. */
 const SLICE_COMMANDS = 256;
-/** One turn answers queries for about this long. */
+/** Approximate query budget per iteration. */
 const TURN_MS_MAX = 4;
-/** The pause after an image that has failed. */
+/** Retry delay after a failed snapshot. */
 const SNAPSHOT_RETRY_MS = 10_000;
-/** If the machine gives no slice of its image for this long, the image is given up. */
+/** A snapshot is aborted if the machine produces no slice for this long. */
 const SNAPSHOT_PART_TIMEOUT_MS = 60_000;
 
 const encoder = new TextEncoder();
@@ -45,11 +45,9 @@ export interface UserStateOptions {
   readonly machine: UserMachine;
   readonly host: StateHost;
   readonly clock: Clock;
-  /**
-   * The entry after which the machine's state is: the founding, or the snapshot that was restored.
-   */
+  /** The last entry that the machine's state reflects: the bootstrap entry or the restored snapshot's. */
   readonly applied: { readonly index: number; readonly clockMs: number };
-  /** Returns the store that the log names. */
+  /** Returns the store that the log references. */
   openStore(): StateStore | undefined;
 }
 
@@ -70,20 +68,17 @@ export class UserState implements ReplicatedState {
   #appliedIndex: number;
   #clockMs: number;
 
-  /** The entry that is being applied. */
+  /** The entry being applied. */
   #entry: StateEntry | undefined;
   #commands: OpaqueReader = new OpaqueReader(NOTHING);
   #left = 0;
   #wantResults = false;
   readonly #results = new ByteWriter();
 
-  /**
-   * Queries in the order in which they may be answered. There are never more than the number of
-   * calls that callers may have pending.
-   */
+  /** Queries in the order in which they became servable. Bounded by the limit on callers' pending calls. */
   #queries: Query[] = [];
   #queriesExpireAt = Number.POSITIVE_INFINITY;
-  /** Set while the machine restores a snapshot. It never rejects. */
+  /** Set while the machine is restoring a snapshot. Never rejects. */
   #restoring: Promise<void> | undefined;
   #isClosing = false;
   #snapshotNotBefore = Number.NEGATIVE_INFINITY;
@@ -105,7 +100,7 @@ export class UserState implements ReplicatedState {
     return this.#appliedIndex;
   }
 
-  /** A user's state has no revisions. Its version is the index in the log. */
+  /** A custom state has no revisions. Its version is the log index. */
   get revision(): number {
     return 0;
   }
@@ -119,8 +114,7 @@ export class UserState implements ReplicatedState {
     this.#entry = entry;
     this.#wantResults = wantResults;
     this.#clockMs = Math.max(this.#clockMs, entry.clockMs);
-    // This is a copy, because the machine may change the bytes. The log and the links to other
-    // members still need them.
+    // Copy, because the machine may mutate bytes that the log and the peer connections still need.
     this.#commands = new OpaqueReader(entry.commands === undefined ? NOTHING : new Uint8Array(entry.commands));
     this.#left = Math.min(entry.count, OPAQUE_COMMANDS_MAX);
     if (wantResults) this.#results.f64(entry.index);
@@ -133,7 +127,7 @@ export class UserState implements ReplicatedState {
     while (this.#left > 0 && commands.length < slice) {
       this.#left--;
       const bytes = this.#commands.next();
-      // If a batch is damaged, the rest of it is left out. Every member does the same.
+      // Skip the rest of a malformed batch, as every member does.
       if (bytes === undefined) this.#left = 0;
       else commands.push({ index, term, proposedAtMs, bytes });
     }
@@ -159,7 +153,7 @@ export class UserState implements ReplicatedState {
   maintain(): boolean {
     return true;
   }
-  /** The engine does not know how much a user's machine holds. */
+  /** The engine does not know the size of a custom machine's state. */
   get usedBytes(): number {
     return 0;
   }
@@ -172,7 +166,7 @@ export class UserState implements ReplicatedState {
     return 0;
   }
 
-  /** Any command may make the state grow. So no command is accepted on a full disk. */
+  /** Any command may grow the state, so none is accepted on a full disk. */
   growth(_record: Uint8Array, commands: number): "none" | "all" {
     return commands === 0 ? "none" : "all";
   }
@@ -214,7 +208,7 @@ export class UserState implements ReplicatedState {
     }
   }
 
-  /** Logs the failure. The node goes on, and keeps its log until there is an image. */
+  /** Logs the failure. The node keeps running and retains its log until a snapshot succeeds. */
   #onSnapshotFailed(error: unknown): void {
     this.#snapshotNotBefore = this.#clock.now() + SNAPSHOT_RETRY_MS;
     this.#host.log("error", "the state machine gave no snapshot", { machine: this.#machine.name, reason: describeThrown(error) });
@@ -250,8 +244,8 @@ export class UserState implements ReplicatedState {
         this.#restoring = undefined;
         this.#host.wake();
       },
-      // The machine holds parts of two states now. So the node fails, and the machine gets no more
-      // calls.
+      // The machine now holds a mix of two states, so fail the node and make no further calls to
+      // it.
       (error: unknown) => {
         if (!this.#isClosing) this.#host.fail(error as EngineError);
       },
@@ -262,15 +256,15 @@ export class UserState implements ReplicatedState {
   }
 
   onRaftMoved(): void {
-    // Nothing of a user's machine is in shared memory.
+    // A custom machine has nothing in shared memory.
   }
 
   onApplied(): void {
-    // Nothing of a user's machine is in shared memory.
+    // A custom machine has nothing in shared memory.
   }
 
   publish(): void {
-    // Nothing of a user's machine is in shared memory.
+    // A custom machine has nothing in shared memory.
   }
 
   onCaughtUp(): boolean {
@@ -281,7 +275,7 @@ export class UserState implements ReplicatedState {
     return false;
   }
 
-  /** The client of a user's machine sends only queries here. */
+  /** A custom machine's client sends only queries here. */
   readonly handlers: StateHandlers = {
     query: (call, now) => this.#host.read(call, now, () => this.#addQuery(call, now + call.timeoutMs)),
   };

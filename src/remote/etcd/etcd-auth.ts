@@ -1,8 +1,8 @@
 /**
- * Turns the calls of `client.auth` into those of etcd's Auth service.
+ * Translates `client.auth` calls to etcd's Auth service.
  *
- * An etcd hashes passwords itself, and does not always heed a hash that it is given. So the changes
- * for an etcd have the password itself in the place of its hash (remote-client.ts).
+ * etcd hashes passwords itself and does not always honor a supplied hash, so changes sent to etcd
+ * carry the plaintext password in place of the hash (remote-client.ts).
  */
 import { accountError, namingAccount, type AccountRefusal } from "../../client/calls/account-errors.ts";
 import { bytesOfMapKey, mapKey } from "../../core/bytes.ts";
@@ -17,9 +17,9 @@ import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 import { etcdLacks } from "./etcd-requests.ts";
 
-/** The place in this list is etcd's number. */
+/** Indexed by etcd's enum value. */
 const ACCESSES: readonly Access[] = ["read", "write", "readwrite"];
-/** The refusals, by the end of etcd's text. */
+/** Rejections, keyed by the suffix of etcd's error message. */
 const REFUSALS: readonly (readonly [string, AccountRefusal])[] = [
   ["user name not found", "userNotFound"],
   ["user name already exists", "userExists"],
@@ -33,13 +33,13 @@ const REFUSALS: readonly (readonly [string, AccountRefusal])[] = [
   ["permission denied", "adminDenied"],
 ];
 
-/** Returns the engine's error for a refusal of the Auth service, and any other error as it is. */
+/** Maps an Auth service rejection to the engine's error. Returns any other error unchanged. */
 function explained(error: unknown): unknown {
   const [, code] = REFUSALS.find(([text]) => RpcError.is(error) && error.message.endsWith(text)) ?? [];
   return code === undefined ? error : accountError(code);
 }
 
-/** Resolves with the packed result. `packed` was made by this client, and needs no check. */
+/** Resolves to the packed result. `packed` was built by this client and needs no validation. */
 export async function changeEtcdAccounts(etcd: EtcdCalls, packed: Uint8Array): Promise<Uint8Array> {
   const change = parseAsciiJson(packed) as AccountChange;
   await send(etcd, change).catch((cause: unknown) => {
@@ -93,7 +93,7 @@ async function send(etcd: EtcdCalls, change: AccountChange): Promise<unknown> {
   }
 }
 
-/** An etcd adds a user or a role in several steps. If one fails, `undo` removes the half that is there. */
+/** Adding a user or role takes several steps in etcd. If one fails, `undo` rolls back the partial result. */
 async function complete(etcd: EtcdCalls, steps: readonly AccountChange[], undo: AccountChange): Promise<void> {
   try {
     for (const step of steps) await send(etcd, step);
@@ -106,7 +106,7 @@ async function complete(etcd: EtcdCalls, steps: readonly AccountChange[], undo: 
   }
 }
 
-/** An etcd tells one user or role at a time. So a list is not of one moment. */
+/** etcd returns one user or role at a time, so a list is not a consistent snapshot. */
 export async function readEtcdAccounts(etcd: EtcdCalls, { call, list }: Call<"accounts">): Promise<FromNode> {
   try {
     if (list !== "none") {
@@ -134,7 +134,7 @@ async function roles(etcd: EtcdCalls): Promise<string[]> {
   const texts: string[] = [];
   for (const role of (await etcd.ask("Auth", "RoleList", {})).roles) {
     const found = await etcd.ask("Auth", "RoleGet", { role }).catch(unlessDeleted);
-    // An etcd takes types that it does not know, which allow nothing. For root it tells an empty key.
+    // etcd accepts unknown permission types, which grant nothing. For root it reports an empty key.
     const grants = found?.perm.flatMap(({ permType, key, range_end: end }): Grant[] => {
       const access = ACCESSES[permType];
       return access === undefined ? [] : [[access, mapKey(key) || "\0", mapKey(end)]];

@@ -1,4 +1,4 @@
-/** The methods of etcd, and what its translations need to make a call. */
+/** etcd's RPC methods, and what the translation layer needs to call them. */
 import { untypedMethod } from "../../api/codec/client-methods.ts";
 import type { MessageInit, MessageName, ProtoMessage } from "../../api/schema/messages.ts";
 import type { SERVICES } from "../../api/schema/tables.ts";
@@ -14,18 +14,18 @@ type Methods<S extends Service> = (typeof SERVICES)[`etcdserverpb.${S}`];
 type RequestOf<Row> = Row extends readonly [unknown, infer Name extends MessageName, unknown] ? MessageInit<Name> : never;
 type ResponseOf<Row> = Row extends readonly [unknown, unknown, infer Name extends MessageName] ? ProtoMessage<Name> : never;
 
-/** The pause before etcd is asked the same again. It looks for watches that are behind ten times a second. */
+/** Delay before repeating a request. etcd checks for lagging watches ten times a second. */
 const PAUSE_MS = 50;
 
-/** All calls over one link share this. */
+/** State shared by all calls on one connection. */
 export interface EtcdConnection {
   readonly channel: Channel;
   readonly clock: Clock;
-  /** The newest revision that a response has told. */
+  /** The latest revision seen in a response. */
   revision: number;
 }
 
-/** The requests for one call of the engine's client. They share its time, and end when it is cancelled. */
+/** The etcd requests made for one client call. They share its deadline and stop when it is canceled. */
 export class EtcdCalls {
   readonly connection: EtcdConnection;
   readonly #endsAt: number;
@@ -36,12 +36,12 @@ export class EtcdCalls {
     this.#endsAt = connection.clock.now() + timeoutMs;
   }
 
-  /** With 0 or less, each request fails before it leaves. */
+  /** At 0 or less, every request fails without being sent. */
   get leftMs(): number {
     return this.#isCancelled ? 0 : this.#endsAt - this.connection.clock.now();
   }
 
-  /** No further request leaves. */
+  /** Prevents further requests from being sent. */
   cancel(): void {
     this.#isCancelled = true;
   }
@@ -73,14 +73,14 @@ export class EtcdCalls {
     return this.connection.channel.stream(method, { timeoutMs: this.leftMs });
   }
 
-  /** Returns the revision that the member has applied. An empty transaction needs no rights and no leader. */
+  /** Returns the member's applied revision. An empty transaction needs neither permissions nor a leader. */
   async revision(): Promise<number> {
     return revisionOfResponse(await this.ask("KV", "Txn", {}));
   }
 
-  /** Resolves when the member has applied all that was committed before. */
+  /** Resolves once the member has applied everything committed before the call. */
   async catchUp(): Promise<void> {
-    // An etcd looks at the rights only after it has caught up.
+    // etcd checks permissions only after it has caught up.
     await this.ask("KV", "Range", { key: Uint8Array.of(0), count_only: true }).catch(unlessDenied);
   }
 
@@ -89,7 +89,7 @@ export class EtcdCalls {
   }
 }
 
-/** Throws the error again, unless it says that the user lacks a right. */
+/** Rethrows the error unless it is a permission denial. */
 export function unlessDenied(error: unknown): undefined {
   if (!messageOf(error).endsWith("permission denied")) throw error;
 }

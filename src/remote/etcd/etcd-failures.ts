@@ -1,33 +1,33 @@
-/** Turns etcd's errors into the engine's. An etcd tells them apart only by their texts. */
+/** Maps etcd's errors, which are distinguishable only by their messages, to the engine's. */
 import { compacted, refusalError } from "../../client/calls/refusal-errors.ts";
 import { asEngineError, EngineError, invalidArgument } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import { ANSWER_MESSAGE_BYTES_MAX } from "../grpc/channel.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 
-/** An error may have to name these. */
+/** Details of the call that an error may need to include. */
 export interface FailedEtcdCall {
   readonly access: "read" | "write" | "admin";
   readonly timeoutMs: number;
   readonly lease?: string | undefined;
 }
 
-/** Tells whether the member or the way to it is gone, and not only this call has failed. */
+/** Returns whether the member is down or unreachable, as opposed to just this call having failed. */
 export function isEtcdGone(error: unknown): error is RpcError {
   return RpcError.is(error) && error.code === GrpcStatus.UNAVAILABLE && !isEtcdBusy(error);
 }
 
-/** Tells whether the same call may soon succeed on this member, for example after an election. */
+/** Returns whether a retry on this member may soon succeed, for example after an election. */
 export function isEtcdBusy(error: unknown): boolean {
   if (!RpcError.is(error)) return false;
-  // A member that shuts down cancels its calls.
+  // A member that is shutting down cancels its calls.
   if (error.code === GrpcStatus.CANCELLED) return true;
   return /^etcdserver: (no leader|leader changed|request timed out|unhealthy cluster)|proposal dropped|not a primary lessor/.test(
     error.message,
   );
 }
 
-/** Only a known refusal promises that a write has changed nothing. */
+/** Only a recognized rejection guarantees that a write had no effect. */
 export async function etcdFailure(cause: unknown, etcd: EtcdCalls, call: FailedEtcdCall): Promise<EngineError> {
   if (!RpcError.is(cause)) return asEngineError(cause);
   const { message, code, mayHaveRun } = cause;
@@ -36,7 +36,7 @@ export async function etcdFailure(cause: unknown, etcd: EtcdCalls, call: FailedE
   if (refusal !== undefined) return refusal;
   const { timeoutMs, access } = call;
   const options = { mayHaveApplied: access !== "read" && mayHaveRun };
-  // An etcd sees the deadline of a call too, and has several ways to say that it has passed.
+  // etcd also sees the call's deadline, and reports its expiry in several ways.
   if (code === GrpcStatus.DEADLINE_EXCEEDED || etcd.leftMs <= 1 || /timed out|deadline exceeded/.test(message))
     return new EngineError(
       "TIMEOUT",
@@ -68,7 +68,7 @@ function refusalOf(
   if (says("member not found")) return new EngineError("NOT_FOUND", message, { what: "member", id: "" });
   if (says("permission denied")) return new EngineError("PERMISSION_DENIED", message, { access });
   if (says("too many requests")) return new EngineError("OVERLOADED", message, { limit: "etcd", max: 0, retryAfterMs: 100 });
-  // An etcd applies the write that crosses its quota, and then answers with this error.
+  // etcd applies the write that exceeds its quota, and then returns this error.
   if (says("space exceeded"))
     return new EngineError("NO_SPACE", message, { of: "quota", used: 0, max: 0 }, { mayHaveApplied: true });
   if (code === GrpcStatus.INVALID_ARGUMENT || says("grpc: received message larger")) return invalidArgument("request", message);
@@ -77,8 +77,8 @@ function refusalOf(
 }
 
 /**
- * Only a watch is told where etcd's history begins. If this user may not watch the first key, the
- * present revision is returned, which can certainly be read.
+ * etcd reveals its compact revision only to a watch. If this user may not watch the first key,
+ * returns the current revision, which is certain to be readable.
  */
 async function compactRevisionOf(etcd: EtcdCalls): Promise<number> {
   const stream = etcd.open("Watch", "Watch");
@@ -87,7 +87,7 @@ async function compactRevisionOf(etcd: EtcdCalls): Promise<number> {
     for await (const { canceled, compact_revision: revision } of stream)
       if (canceled) return revision || etcd.connection.revision;
   } catch {
-    // The caller's error is COMPACTED in any case.
+    // The caller gets COMPACTED either way.
   }
   return etcd.connection.revision;
 }

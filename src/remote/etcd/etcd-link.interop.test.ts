@@ -1,4 +1,4 @@
-/** Tests what a client does differently for a real etcd. The suite has the common promises. */
+/** Tests client behavior specific to a real etcd. The conformance suite covers the common guarantees. */
 import assert from "node:assert/strict";
 import { generateKeyPairSync } from "node:crypto";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -15,7 +15,7 @@ import { batchesOf, connected, QUICK_ETCD, relayed, TESTED_ETCDS } from "../test
 const PATIENT = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
 const AUTH = "etcdserverpb.Auth";
 
-/** Starts an etcd whose tokens last three seconds at most. The user "app" may use the keys below "app/". */
+/** Starts an etcd whose tokens last at most three seconds. The user "app" may use the keys under "app/". */
 async function startWithUsers(
   context: TestContext,
   program: string,
@@ -44,7 +44,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
   for (const { version, program } of TESTED_ETCDS) {
     const start = (context: TestContext): Promise<Servers> => Servers.start(context, program, 1, { flags: () => QUICK_ETCD });
 
-    test(`a write that may have left is never repeated, and reads and watches go on: ${version}`, async (context) => {
+    test(`a write that may have been sent is never retried, and reads and watches continue: ${version}`, async (context) => {
       const direct = (await start(context)).addresses[0]!;
       const other = await connected(context, direct);
       for (const fault of ["cut", "half-open"]) {
@@ -78,7 +78,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       assert.equal(views.filter(({ status }) => status === "rejected").length, 0);
     });
 
-    test(`what etcd cannot do is refused, and its special keys mean nothing special: ${version}`, async (context) => {
+    test(`what etcd does not support is rejected, and its sentinel keys have no special meaning: ${version}`, async (context) => {
       const client = await connected(context, (await Servers.start(context, program, 1, { flags: () => [] })).addresses[0]!);
       const { revision } = await client.put("a", "1");
       for (const call of [
@@ -97,7 +97,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       assert.ok(many.length === 257 && many.every((kv, i) => kv?.text() === (i % 2 === 0 ? "1" : undefined)));
     });
 
-    test(`a client sees the members change, and can remove one: ${version}`, async (context) => {
+    test(`a client sees membership changes and can remove a member: ${version}`, async (context) => {
       const address = (await start(context)).addresses[0]!;
       const client = await connected(context, address);
       const before = await client.members();
@@ -114,7 +114,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       assert.deepEqual((await client.cluster.remove(learner.id)).members, before.members);
     });
 
-    test(`a compaction and a step back of the revision are gaps for a watch: ${version}`, async (context) => {
+    test(`a compaction and a revision regression are gaps for a watch: ${version}`, async (context) => {
       const servers = await start(context);
       const client = await connected(context, { endpoints: servers.addresses, ...PATIENT });
       await client.put("k", "1");
@@ -125,7 +125,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       const first = await lenient();
       assert.deepEqual(first.kind === "reset" && [first.reason, first.kvs[0]?.text()], ["compacted", "2"]);
       await strict.ready();
-      // With the same flags, the new cluster has the same id.
+      // With the same flags, the new cluster has the same ID.
       await servers.stop(0, "SIGKILL");
       rmSync(servers.directories[0]!, { recursive: true });
       await servers.start(0);
@@ -133,7 +133,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       await assert.rejects(batchesOf(strict)(), { code: "COMPACTED" });
     });
 
-    test(`a client logs in again by itself, and asks for tokens before they expire: ${version}`, async (context) => {
+    test(`a client reauthenticates automatically and refreshes tokens before they expire: ${version}`, async (context) => {
       const { address, wire } = await startWithUsers(context, program);
       const options = { endpoints: [address], ...PATIENT };
       const logIn = async (name: string): Promise<string> =>
@@ -162,7 +162,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
         const next = batchesOf(client.watch("app/k"));
         await locks[at]!.txn({ success: [{ put: "app/k", value: "" }] });
         await next();
-        // A change of the roles makes all tokens invalid.
+        // A role change invalidates all tokens.
         await wire.call(AUTH, "RoleAdd", { name: `role${at}` }, { headers: ["token", await logIn("root")] });
         assert.equal((await client.put("app/k", "", { prevKv: true })).prevKv?.version, 2 * at + 1);
         await assert.rejects(client.put("other", ""), { code: "PERMISSION_DENIED", mayHaveApplied: false });

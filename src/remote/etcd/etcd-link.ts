@@ -1,4 +1,7 @@
-/** A link in etcd's protocol. It translates each call for a node into requests for etcd, and back. */
+/**
+ * A member connection that speaks etcd's protocol, translating node calls into etcd requests and
+ * the responses back.
+ */
 import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
 import type { MemberLimits } from "../../api/remote/protocol.ts";
 import { needsOfCall } from "../../client/auth/call-needs.ts";
@@ -20,7 +23,7 @@ import { changeEtcdMember, readEtcdStatus, type EtcdMembers, type EtcdStatus } f
 import { EtcdWatch } from "./etcd-watch.ts";
 import { onlyCommand, writeToEtcd } from "./etcd-writes.ts";
 
-/** An etcd does not tell its limits. It refuses by itself what is beyond them. */
+/** etcd does not advertise its limits, and itself rejects whatever exceeds them. */
 const LIMITS: MemberLimits = {
   messageBytesMax: 2 * COMMAND_BYTES_MAX,
   requestBytesMax: COMMAND_BYTES_MAX,
@@ -32,7 +35,7 @@ const LIMITS: MemberLimits = {
 /** After a graceful GOAWAY, writes in flight have this long to complete. New calls wait meanwhile. */
 const DRAIN_MS_MAX = 2_000;
 
-/** Resolves when the member has told its status. Rejects with an RpcError, or with UNAUTHENTICATED. */
+/** Resolves once the member has reported its status. Rejects with an RpcError or UNAUTHENTICATED. */
 export async function openEtcdLink(
   { members, ...parts }: Omit<EtcdConnection, "revision"> & { readonly members: EtcdMembers },
   { seenRevision, timeoutMs }: DialOptions,
@@ -57,8 +60,8 @@ class EtcdLink implements MemberLink {
   readonly #calls = new Map<CallId, EtcdCalls>();
   readonly #watches = new Map<CallId, EtcdWatch>();
   /**
-   * An etcd keeps no order between calls. But a write may count on a watch or a lease that its
-   * caller has just asked for. So it waits until etcd has answered those.
+   * etcd does not order calls, but a write may depend on a watch or lease that its caller just
+   * requested, so writes wait for those responses.
    */
   #earlier: Promise<unknown> = Promise.resolve();
   readonly #onAnswered = new Map<CallId, () => void>();
@@ -114,7 +117,7 @@ class EtcdLink implements MemberLink {
     this.#isPinging = true;
     this.#readStatus(new EtcdCalls(this.#connection, Number.POSITIVE_INFINITY))
       .catch((error: unknown) => {
-        // Each call tells its own caller that the credentials are refused.
+        // Each call reports rejected credentials to its own caller.
         if (!EngineError.is(error, "UNAUTHENTICATED")) this.#lose(error);
       })
       .finally(() => (this.#isPinging = false));
@@ -174,7 +177,7 @@ class EtcdLink implements MemberLink {
     } catch (error) {
       if (!this.#watches.has(call)) return;
       const failure = await etcdFailure(error, watch.etcd, { access: "read", timeoutMs: 0 });
-      // After any other error the watch goes on over the next link.
+      // After any other error, the watch resumes on the next connection.
       if (!["PERMISSION_DENIED", "UNAUTHENTICATED", "INVALID_ARGUMENT", "OVERLOADED"].includes(failure.code)) throw error;
       answer({ kind: "failed", call, error: toWire(namingDenied(failure, () => needsOfCall(order))) });
     }
@@ -235,7 +238,7 @@ class EtcdLink implements MemberLink {
         return { kind: "moved", call: call.call };
       case "changeMember":
         await changeEtcdMember(etcd, call.change);
-        await this.#readStatus(etcd).catch(() => {}); // The change is made, even if it has removed this member.
+        await this.#readStatus(etcd).catch(() => {}); // The change succeeded, even if it removed this member.
         return { kind: "memberChanged", call: call.call };
       default:
         throw etcdLacks(
@@ -259,7 +262,10 @@ function describe(call: AnsweredCall): FailedEtcdCall {
   return { access: kind === "moveLeader" || kind === "changeMember" ? "admin" : "read", timeoutMs };
 }
 
-/** Before 3.4.31 and 3.5.13, etcd could tell progress ahead of events that it had not sent yet. */
+/**
+ * Before 3.4.31 and 3.5.13, etcd could send a progress notification ahead of events that it had not
+ * yet sent.
+ */
 function progressRefusalOf(version: string | undefined): EngineError | undefined {
   const [major = 3, minor = 6, patch = 0] = version?.split(".").map((part) => Number.parseInt(part, 10)) ?? [];
   if (major > 3 || minor > 5 || (minor === 5 && patch >= 13) || (minor === 4 && patch >= 31)) return undefined;

@@ -1,4 +1,4 @@
-/** Reads keys, ranges and leases from etcd, and packs the answers. */
+/** Reads keys, ranges and leases from etcd and packs the responses. */
 import { ANY_STALENESS } from "../../node/context/boundary.ts";
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import type { Freshness } from "../../client/calls/call-sender.ts";
@@ -13,12 +13,13 @@ import type { EtcdCalls } from "./etcd-calls.ts";
 import { etcdRange, etcdTxn } from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
 
-/** An etcd bounds a page by its keys and not by its bytes. */
+/** etcd limits a page by key count, not by size. */
 export const ETCD_PAGE_KEYS = 500;
 
 /**
- * Waits until the member has `minRevision`. Resolves with true if it may answer without its leader.
- * For "lease" and for a bound on staleness it may not: a linearizable read keeps both promises.
+ * Waits until the member has reached `minRevision`, and resolves to whether it may serve the read
+ * without its leader. It may not for "lease" or bounded staleness, both of which a linearizable
+ * read satisfies.
  */
 async function mayReadLocally(etcd: EtcdCalls, { consistency, minRevision, stalenessMsMax }: Freshness): Promise<boolean> {
   while (etcd.connection.revision < minRevision && (await etcd.revision()) < minRevision) await etcd.pause();
@@ -31,7 +32,7 @@ export async function readEtcdKeys(etcd: EtcdCalls, call: Call<"read">): Promise
   const answers = new ByteWriter();
   let { revision } = call;
   answers.f64(0);
-  // The first request fixes the revision for the others.
+  // The first request fixes the revision for the rest.
   for (let left = call.count; left > 0; left -= TXN_OPS_MAX) {
     const ranges = Array.from({ length: Math.min(left, TXN_OPS_MAX) }, () => ({ key: keys.next(), revision, serializable }));
     let found: readonly ProtoMessage<"etcdserverpb.RangeResponse">[];
@@ -73,7 +74,7 @@ export async function readEtcdRange(etcd: EtcdCalls, call: Call<"range">): Promi
 
 export async function readEtcdTxn(etcd: EtcdCalls, call: Call<"readTxn">): Promise<FromNode> {
   const txn = readTxn(call.txn) as TxnCommand;
-  // An etcd answers a transaction that has only comparisons without asking its leader.
+  // etcd serves a compare-only transaction without consulting its leader.
   if (txn.success.length + txn.failure.length === 0) await etcd.catchUp();
   return { kind: "written", call: call.call, results: packEtcdTxn(await etcd.ask("KV", "Txn", etcdTxn(txn))) };
 }

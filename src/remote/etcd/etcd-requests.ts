@@ -1,4 +1,7 @@
-/** Turns the engine's ranges and transactions into etcd's requests. What etcd lacks throws UNSUPPORTED. */
+/**
+ * Translates the engine's ranges and transactions into etcd requests. Features that etcd lacks
+ * throw UNSUPPORTED.
+ */
 import { NO_ID, type MessageInit } from "../../api/schema/messages.ts";
 import { compareBytes, equalBytes, keyAfter, type KeyInterval } from "../../core/bytes.ts";
 import type { RangeRequest } from "../../core/kv/commands/range-request.ts";
@@ -11,16 +14,16 @@ import {
 } from "../../core/kv/commands/txn-command.ts";
 import { EngineError } from "../../errors.ts";
 
-/** As a key it is the first one, and as the end of a range it means "no end". */
+/** As a key, the first possible one. As a range end, "unbounded". */
 const ZERO = Uint8Array.of(0);
 const NO_KEYS = { key: Uint8Array.of(1), range_end: Uint8Array.of(1) };
-/** The place in each list is etcd's number. */
+/** Each list is indexed by etcd's enum value. */
 const TARGETS = ["version", "createRevision", "modRevision", "value", "lease"];
 const RESULTS = ["equal", "greater", "less", "not"];
 const SORTS = ["key", "version", "createRevision", "modRevision", "value"];
 const ORDERS = ["none", "ascending", "descending"];
 
-/** `feature` names what the caller has asked for, and `advice` what to do instead. */
+/** `feature` is what the caller requested, and `advice` the alternative. */
 export function etcdLacks(feature: string, advice: string): EngineError {
   return new EngineError("UNSUPPORTED", `etcd cannot do ${feature}: ${advice}`, { feature, server: "etcd" });
 }
@@ -29,20 +32,20 @@ export function etcdKeys(where: Uint8Array | KeyInterval): { readonly key: Uint8
   if (isOneKey(where)) return { key: where };
   const key = where.start.length === 0 ? ZERO : where.start;
   if (where.end === undefined) return { key, range_end: ZERO };
-  // To etcd, an empty end or the byte 0 would mean one key or all keys.
+  // etcd would read an empty end as a single key, and a zero byte as all keys.
   if (compareBytes(key, where.end) >= 0) return NO_KEYS;
   return equalBytes(keyAfter(key), where.end) ? { key } : { key, range_end: where.end };
 }
 
 export function etcdRange(request: RangeRequest): MessageInit<"etcdserverpb.RangeRequest"> {
   const { sortBy, order } = request;
-  // To etcd, 0 means that there is no bound. No key has revision 1 either.
+  // etcd treats 0 as unbounded. 1 is equivalent to our 0, since no key has revision 1 either.
   const upper = (bound: number | undefined): number | undefined => (bound === 0 ? 1 : bound);
   return {
     ...etcdKeys(request.interval),
     limit: request.limit,
     revision: request.revision,
-    // With any order, etcd reads the whole range for each page.
+    // With any explicit sort order, etcd reads the entire range for every page.
     sort_order: ORDERS.indexOf(sortBy === "key" && order === "ascending" ? "none" : order),
     sort_target: SORTS.indexOf(sortBy),
     keys_only: request.keysOnly,

@@ -1,4 +1,4 @@
-/** Packs etcd's responses as a node packs its answers, so that the engine's client can read them. */
+/** Packs etcd's responses in the node's result format, so that the engine's client can read them. */
 import type { ProtoMessage } from "../../api/schema/messages.ts";
 import { ByteWriter } from "../../core/bytes.ts";
 import { KIND_DELETE, KIND_PUT, KIND_RANGE, KIND_TXN } from "../../core/kv/commands/txn-codec.ts";
@@ -10,7 +10,7 @@ import { FLAG_CREATED, FLAG_EVENT_DELETE, FLAG_EVENT_PREV_KV, FLAG_NO_CAUSE } fr
 type EtcdKv = ProtoMessage<"mvccpb.KeyValue">;
 const DELETION = 1;
 
-/** Every response of etcd has this part. */
+/** Common to every etcd response. */
 export interface Headed {
   readonly header: ProtoMessage<"etcdserverpb.ResponseHeader"> | undefined;
 }
@@ -49,7 +49,7 @@ export function packEtcdTxn(response: ProtoMessage<"etcdserverpb.TxnResponse">):
   return results.take();
 }
 
-/** A nested transaction has no revision of its own in etcd. It gets that of the whole one. */
+/** A nested transaction has no revision of its own in etcd, so it gets the outer transaction's. */
 function writeAnswer(writer: ByteWriter, op: ProtoMessage<"etcdserverpb.ResponseOp">, wholeRevision: number): void {
   const { response_range: range, response_put: put, response_delete_range: deletion, response_txn: txn } = op;
   const at = openAnswer(

@@ -1,4 +1,4 @@
-/** Asks an etcd who it is, who its members are and who leads, and changes its members. */
+/** Reads an etcd server's identity, membership and leader, and changes its membership. */
 import { NO_ID, type ProtoMessage } from "../../api/schema/messages.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
@@ -7,7 +7,7 @@ import type { MembersState, NodeStatus } from "../../node/context/boundary.ts";
 import { unlessDenied, type EtcdCalls } from "./etcd-calls.ts";
 import { etcdLacks } from "./etcd-requests.ts";
 
-/** An etcd does not number its configurations. So a client counts the changes that it sees. */
+/** etcd does not version its configurations, so the client counts the changes that it observes. */
 export class EtcdMembers {
   #known = "";
   #index = 0;
@@ -25,20 +25,20 @@ export class EtcdMembers {
     const text = JSON.stringify(members);
     if (text !== this.#known) this.#index++;
     this.#known = text;
-    // Everything may be packed. The link says what etcd cannot do.
+    // Allow every command to be packed. The connection itself reports what etcd does not support.
     return { members, leader, index: this.#index, featureLevel: FEATURE_LEVEL };
   }
 }
 
 export interface EtcdStatus {
   readonly status: NodeStatus;
-  /** Is undefined if the user may not ask for it. */
+  /** Undefined if the user may not read it. */
   readonly version: string | undefined;
 }
 
-/** Some versions tell their status only to root. For other users the leader is then unknown. */
+/** Some etcd versions reveal their status only to root, so the leader is unknown to other users. */
 export async function readEtcdStatus(etcd: EtcdCalls, known: EtcdMembers): Promise<EtcdStatus> {
-  // This comes first, because the other two do not always say that a token has expired.
+  // Goes first, because the other two calls do not reliably report an expired token.
   const { header } = await etcd.ask("KV", "Txn", {});
   const [told, list] = await Promise.all([
     etcd.ask("Maintenance", "Status", {}).catch(unlessDenied),
@@ -78,7 +78,7 @@ async function hasLeader(etcd: EtcdCalls): Promise<boolean> {
   }
 }
 
-/** The other changes are missing in etcd, or mean something else there. */
+/** Supports remove and promote. etcd lacks the other changes or gives them different semantics. */
 export async function changeEtcdMember(etcd: EtcdCalls, change: ClusterChange): Promise<void> {
   if (change.what === "remove") await etcd.ask("Cluster", "MemberRemove", { ID: change.id });
   else if (change.what === "promote") await etcd.ask("Cluster", "MemberPromote", { ID: change.id });

@@ -1,6 +1,7 @@
 /**
- * One watch on an etcd. It has a stream of its own, because etcd tells progress only for a whole
- * stream. A reader without credit leaves its stream unread, so that etcd holds the events back.
+ * A watch on an etcd server. Each watch has a dedicated stream, because etcd reports progress only
+ * per stream. While the reader has no credit the stream is not read, which applies backpressure to
+ * etcd.
  */
 import { WATCHED_CREDIT_BYTES, watchedOf } from "../../api/remote/protocol.ts";
 import type { MessageInit, ProtoMessage } from "../../api/schema/messages.ts";
@@ -19,21 +20,21 @@ import { packEtcdEvents, revisionOfResponse, writeEtcdKvs } from "./etcd-results
 
 type Response = ProtoMessage<"etcdserverpb.WatchResponse">;
 
-/** The numbers of etcd's filters, which name what is left out. */
+/** etcd's filter values, which name the event type to exclude. */
 const FILTERS = { puts: [1], deletes: [0] };
-/** A revision is passed on in parts of this size, as a node does it. */
+/** A revision is delivered in parts of this size, as a node does. */
 const PART_EVENTS = 8_192;
 const PART_BYTES: number = 2 << 20;
 /**
- * Where etcd cannot be asked, progress repeats the last revision that is known, but not this early.
- * An etcd tells a gap only a moment after it has created a watch. A reader that hears of a gap after
- * progress opens its watch again, and would do so for ever.
+ * Where progress cannot be requested from etcd, the last known revision is reported instead, but
+ * only after this delay. etcd reports compaction shortly after creating a watch, and a reader that
+ * sees a gap after progress reopens its watch, which would loop forever.
  */
 const SETTLED_MS = 2_000;
 
 export interface EtcdWatchOptions {
   readonly connection: EtcdConnection;
-  /** It is false for versions whose answer to a request for progress can overtake events. */
+  /** False for etcd versions whose progress response can overtake events. */
   readonly canAskProgress: boolean;
   answer(message: FromNode): void;
 }
@@ -42,16 +43,16 @@ export class EtcdWatch {
   readonly etcd: EtcdCalls;
   readonly #order: Call<"watch">;
   readonly #options: EtcdWatchOptions;
-  /** Is defined while etcd has the watch. */
+  /** Set while the watch is registered with etcd. */
   #stream: ClientCall<MessageInit<"etcdserverpb.WatchRequest">, Response> | undefined;
-  /** All events up to this revision were passed on. It is undefined until the watch is registered. */
+  /** All events up to this revision have been delivered. Undefined until the watch is registered. */
   #told: number | undefined;
-  /** The events of one revision that were not passed on yet. */
+  /** Undelivered events of one revision. */
   #events: ProtoMessage<"mvccpb.Event">[] = [];
   #eventBytes = 0;
   #creditBytes: number;
   #onCredit: (() => void) | undefined;
-  /** The revision up to which progress is wanted. */
+  /** The revision that a pending progress request must reach. */
   #wanted: number | undefined;
   #isAsking = false;
   #openedAt = 0;
@@ -107,7 +108,7 @@ export class EtcdWatch {
     this.#armProgress();
   }
 
-  /** Passes on all key-values as of one revision. It begins again if that is compacted meanwhile. */
+  /** Delivers all key-values as of one revision, restarting if that revision is compacted in the meantime. */
   async #reset(reason: Watched["reason"]): Promise<void> {
     const { interval } = this.#order;
     let rest = { start: interval.start, revision: 0 };
@@ -137,11 +138,11 @@ export class EtcdWatch {
     }
   }
 
-  /** Passes events on. Resolves with the revision at which history begins if it has a gap. */
+  /** Delivers events. On a gap in history, resolves to the revision at which history starts. */
   async #follow(): Promise<number> {
     const { interval, only, prevKv } = this.#order;
     const from = this.#told === undefined ? this.#order.fromRevision : this.#told + 1;
-    // This renews a token that has expired. Older versions would say that the user lacks the right.
+    // Renews an expired token, which older versions would report as permission denied.
     if (this.etcd.connection.channel.hasToken) await this.etcd.revision();
     this.#openedAt = this.etcd.connection.clock.now();
     const stream = this.etcd.open("Watch", "Watch");
@@ -197,10 +198,10 @@ export class EtcdWatch {
 
   requestProgress(): void {
     this.#wanted = this.etcd.connection.revision;
-    if (!this.#isAsking) this.#askProgress().catch(() => {}); // It only waits.
+    if (!this.#isAsking) this.#askProgress().catch(() => {}); // It only waits, so errors can be ignored.
   }
 
-  /** An etcd ignores the request while the watch is behind or ahead of it. So it is asked until it answers. */
+  /** etcd ignores a progress request while the watch is behind or ahead of it, so retry until it responds. */
   async #askProgress(): Promise<void> {
     this.#isAsking = true;
     do {
@@ -226,7 +227,10 @@ export class EtcdWatch {
   }
 }
 
-/** Returns the error of a watch that etcd has cancelled. Another link cures all but two reasons. */
+/**
+ * Returns the error for a watch that etcd canceled. All but two reasons are retryable on another
+ * connection.
+ */
 function cancellation(reason: string): RpcError {
   return new RpcError(
     /permission denied|range is empty/.test(reason) ? GrpcStatus.INVALID_ARGUMENT : GrpcStatus.UNAVAILABLE,

@@ -1,4 +1,4 @@
-/** Sends one command to etcd, and packs its result. No request is ever repeated here. */
+/** Sends one command to etcd and packs its result. Requests are never retried here. */
 import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import * as command from "../../core/kv/commands/command.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../../core/kv/commands/lease-commands.ts";
@@ -12,7 +12,7 @@ import type { EtcdCalls } from "./etcd-calls.ts";
 import { etcdKeys, etcdLacks, etcdPut, etcdTxn, noIncrement } from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, unpackedKvOf, type Headed } from "./etcd-results.ts";
 
-/** Returns the command of a batch. A client of etcd makes a batch for each. */
+/** Returns the batch's only command. With etcd, each command gets its own batch. */
 export function onlyCommand(record: Uint8Array): command.CommandReader {
   const reader = new command.CommandReader();
   reader.open(record.subarray(BATCH_PREFIX_BYTES), FEATURE_LEVEL);
@@ -104,12 +104,12 @@ async function grant(etcd: EtcdCalls, { lease, ttlMs }: command.CommandReader): 
   if (ttlMs % 1_000 !== 0) throw etcdLacks("ttlMs of a lease", `it counts whole seconds, not ${ttlMs} ms`);
   const response = await etcd.ask("Lease", "LeaseGrant", { ID: lease, TTL: ttlMs / 1_000 });
   if (response.TTL * 1_000 === ttlMs) return response;
-  // An etcd makes a short lease longer. Its keys would then stay longer than the caller has allowed.
+  // etcd raises a short TTL to its minimum, so the keys would outlive what the caller asked for.
   await etcd.ask("Lease", "LeaseRevoke", { ID: lease });
   throw etcdLacks("ttlMs of a lease", `its shortest lease has ${response.TTL * 1_000} ms, not ${ttlMs}`);
 }
 
-/** Each renewal has a stream of its own, because a stream keeps the token with which it began. */
+/** Each renewal uses a new stream, because a stream keeps the token that it was opened with. */
 async function renew(etcd: EtcdCalls, ids: Uint8Array): Promise<Uint8Array> {
   const stream = etcd.open("Lease", "LeaseKeepAlive");
   let left = ids.length / LEASE_ID_BYTES;

@@ -1,6 +1,6 @@
 /**
- * One gRPC connection to one address, with the client's credentials on each call. It ends with its
- * connection, because whoever answers at the address next may have other data.
+ * A single gRPC connection to one address, which attaches the client's credentials to each call. It
+ * never reconnects, because the next server at that address may have different data.
  */
 import { createSecureContext, type ConnectionOptions } from "node:tls";
 import { clientMethod } from "../../api/codec/client-methods.ts";
@@ -18,15 +18,15 @@ import type { ConnectSettings, ConnectTlsOptions } from "../options.ts";
 import type { Credentials, LogIn } from "./credentials.ts";
 
 const AUTHENTICATE = clientMethod("etcdserverpb.Auth", "Authenticate");
-/** The size of the largest answer. */
+/** Maximum response size. */
 export const ANSWER_MESSAGE_BYTES_MAX: number = 128 << 20;
-/** The bound on all answers that are incomplete or unread. */
+/** Limit on the total size of incomplete or unread responses. */
 const UNREAD_BYTES_MAX: number = 512 << 20;
-/** A call is made with at most this many tokens. Users and roles may change again after a login. */
+/** Maximum number of tokens tried per call. Users and roles may change again after reauthentication. */
 const TOKENS_MAX = 3;
 
 export class Channel {
-  /** Is called when the connection is lost. */
+  /** Called when the connection is lost. */
   onLost: (() => void) | undefined;
   /** If set, it is called instead of `onLost` for a graceful GOAWAY, and the channel stays open. */
   onDraining: (() => void) | undefined;
@@ -35,7 +35,7 @@ export class Channel {
   readonly #loginMs: number;
   #renewing: Promise<void> | undefined;
 
-  /** Connects with the first call. Throws INVALID_ARGUMENT if the certificates cannot be read. */
+  /** Connects lazily, on the first call. Throws INVALID_ARGUMENT if the certificates cannot be read. */
   constructor(
     address: string,
     ipAddresses: readonly string[] | undefined,
@@ -53,7 +53,8 @@ export class Channel {
       messageBytesMax: ANSWER_MESSAGE_BYTES_MAX,
       memoryBytesMax: UNREAD_BYTES_MAX,
       connectionMemoryBytesMax: UNREAD_BYTES_MAX,
-      // The link has pings of its own. An etcd hangs up on a client that sends many of HTTP/2's.
+      // The layer above has its own pings, and etcd disconnects clients that send too many HTTP/2
+      // pings.
       limits: { keepaliveTimeMs: 0, unreadBytesMax: UNREAD_BYTES_MAX },
       onLost: (isDraining) =>
         queueMicrotask(() => {
@@ -64,7 +65,7 @@ export class Channel {
     });
   }
 
-  /** The bytes that have arrived. */
+  /** Number of bytes received. */
   get heard(): number {
     return this.#rpc.bytesRead;
   }
@@ -73,7 +74,7 @@ export class Channel {
     return this.#credentials.token !== undefined;
   }
 
-  /** Gets a new token. All calls that need one at the same time share one login. */
+  /** Obtains a new token. Concurrent callers share one authentication. */
   renewToken(): Promise<void> {
     return (this.#renewing ??= this.#credentials.renew(this.#logIn).finally(() => (this.#renewing = undefined)));
   }
@@ -88,8 +89,8 @@ export class Channel {
   };
 
   /**
-   * Runs `call`, and again with a new token if the server refuses the token. That is safe for a
-   * write too, because the server says by this refusal that it has done nothing.
+   * Runs `call`, retrying with a new token if the server rejects the current one. This is safe for
+   * writes too, because the rejection guarantees that nothing was applied.
    */
   async authorized<T>(call: () => Promise<T>): Promise<T> {
     for (let tokens = 1; ; tokens++) {
@@ -123,11 +124,11 @@ export class Channel {
   }
 
   close(): void {
-    this.#rpc.close().catch(() => {}); // It does not reject.
+    this.#rpc.close().catch(() => {}); // Never rejects.
   }
 }
 
-/** Reads the files. Throws INVALID_ARGUMENT. */
+/** Loads the certificate files. Throws INVALID_ARGUMENT. */
 export function readClientTls(tls: ConnectTlsOptions): ConnectionOptions {
   const [ca, cert, key] = (["ca", "cert", "key"] as const).map((part) =>
     tls[part] === undefined ? undefined : readPem(tls[part], `tls.${part}`),

@@ -4,7 +4,7 @@ import { SimMachine, SimProcess } from "../../testing/simulated/sim-process.ts";
 import { SimScheduler } from "../../testing/simulated/sim-scheduler.ts";
 import { Credentials } from "./credentials.ts";
 
-test("a function for tokens is asked when half of their time is over, and again if it fails or hangs", async () => {
+test("a token provider is called halfway through a token's lifetime, and retried if it fails or hangs", async () => {
   const scheduler = new SimScheduler();
   const { clock } = new SimProcess(new SimMachine({ name: "client", scheduler }));
   const jwt = `e30.${Buffer.from(JSON.stringify({ exp: clock.wallNow() / 1_000 + 600 })).toString("base64url")}.x`;

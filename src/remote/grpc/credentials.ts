@@ -1,23 +1,23 @@
-/** The token with which a client's calls are made, and where the next one comes from. */
+/** Holds and refreshes a client's auth token. */
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { isToken, TOKEN_FORM, type ConnectSettings } from "../options.ts";
 
-/** A function is asked this often for a token that does not say when it expires. */
+/** How often the token function is called if the token has no known expiry. */
 const ASK_MS = 60_000;
-/** Unless a server refuses its token, it is not asked again sooner than this. */
+/** Minimum interval between calls to the token function, unless a server rejects the token. */
 const ASK_MS_MIN = 500;
-/** A password that was refused is not tried again for a time, which doubles from the first value to the second. */
+/** Bounds of the exponential backoff before a rejected password is retried. */
 const REFUSED_MS_MIN = 1_000;
 const REFUSED_MS_MAX = 30_000;
 
-/** Returns the token for a user, or undefined if the server wants none. */
+/** Returns a token for the user, or undefined if the server does not require one. */
 export type LogIn = (user: { readonly username: string; readonly password: string }) => Promise<string | undefined>;
 
-/** All connections of one thread share it, because all members accept the same token. */
+/** Shared by all connections of a thread, because every member accepts the same token. */
 export class Credentials {
   token: string | undefined;
-  /** Is called with each token that the application's function gives. */
+  /** Called with each token that the application's function returns. */
   onToken: ((token: string) => void) | undefined;
   readonly #settings: Pick<ConnectSettings, "auth" | "connectTimeoutMs" | "log">;
   readonly #clock: Clock;
@@ -33,7 +33,10 @@ export class Credentials {
     if (auth !== undefined && "token" in auth && typeof auth.token === "string") this.token = auth.token;
   }
 
-  /** Gets a new token, if there is a way to. Rejects with UNAUTHENTICATED, or as `logIn` does. */
+  /**
+   * Obtains a new token, if the credentials allow it. Rejects with UNAUTHENTICATED or with the
+   * error from `logIn`.
+   */
   async renew(logIn: LogIn): Promise<void> {
     const { auth } = this.#settings;
     if (auth === undefined) return;
@@ -46,7 +49,10 @@ export class Credentials {
     this.#timer?.cancel();
   }
 
-  /** A server slows down all logins of a user from an address that keeps sending a wrong password. */
+  /**
+   * Backs off after a rejection, because the server throttles all of a user's authentications from
+   * an address that keeps sending a wrong password.
+   */
   async #logIn(logIn: () => ReturnType<LogIn>): Promise<void> {
     const refused = this.#refused;
     if (refused !== undefined && this.#clock.now() < refused.at + refused.forMs) throw refused.error;
@@ -82,7 +88,7 @@ export class Credentials {
       log({ level: "warn", message: "there is no new token", fields: { reason } });
       throw new EngineError("UNAUTHENTICATED", reason, { reason }, { cause });
     } finally {
-      // A failure is in the log, and the old token stays in use.
+      // A failure is logged, and the old token stays in use.
       this.#after(nextMs, () => void this.#askOnce(give).catch(() => {}));
     }
   }
@@ -93,7 +99,10 @@ export class Credentials {
   }
 }
 
-/** Returns when a JWT expires, in milliseconds since 1970 (RFC 7519, 4.1.4). Other tokens do not tell. */
+/**
+ * Returns a JWT's expiry in milliseconds since the epoch (RFC 7519, 4.1.4), or undefined for other
+ * tokens.
+ */
 function expiryOf(token: string): number | undefined {
   try {
     const { exp } = JSON.parse(Buffer.from(token.split(".")[1] ?? "", "base64url").toString()) as { readonly exp?: unknown };

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Addresses } from "./addresses.ts";
 
-test("a discovered address is used only if it is as safe as the safest given one, and can lead to a member", () => {
+test("a discovered address is used only if it is as secure as the most secure given one, and can reach a member", () => {
   const used = (given: readonly string[], hasCredentials: boolean): readonly string[] => {
     const addresses = new Addresses(given, hasCredentials);
     addresses.learn(["http://b:1", "https://b:1", "http://localhost:1", "http://0.0.0.0:1", "unix:/b", "nonsense"]);

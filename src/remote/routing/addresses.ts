@@ -1,9 +1,9 @@
-/** The addresses that a client may dial: those that it was given, and those that members have told. */
+/** The addresses that a client may dial: the configured endpoints and those discovered from members. */
 import { isLoopback, isWildcard } from "../../host/address.ts";
 import type { NodeStatus } from "../../node/context/boundary.ts";
 import { parseEndpoint, type EndpointAddress } from "../../rpc/grpc/address.ts";
 
-/** A client remembers at most this many addresses of members. */
+/** Maximum number of discovered addresses. */
 const DISCOVERED_MAX = 64;
 
 export class Addresses {
@@ -12,16 +12,16 @@ export class Addresses {
   readonly #isLocal: boolean;
   #discovered: readonly string[] = [];
 
-  /** Each of `given` has a scheme. `hasCredentials` says that a password or a token is sent. */
+  /** Every address in `given` has a scheme. `hasCredentials` means that a password or token is sent. */
   constructor(given: readonly string[], hasCredentials: boolean) {
     const places = given.map((address) => parseEndpoint(address, false));
     this.#given = given;
-    // Nobody can listen in on a Unix socket either.
+    // Like TLS, a Unix socket cannot be eavesdropped on.
     this.#needsTls = places.some(({ isTls, path }) => isTls || (hasCredentials && path !== undefined));
     this.#isLocal = places.some(({ host, path }) => path !== undefined || isLoopback(host));
   }
 
-  /** The given addresses come first, and are never forgotten. */
+  /** The configured addresses come first, and are never dropped. */
   get all(): readonly string[] {
     return [...new Set([...this.#given, ...this.#discovered])];
   }
@@ -35,7 +35,7 @@ export class Addresses {
     this.#discovered = this.#usable(addresses);
   }
 
-  /** Returns the addresses of the leader, if that is another member than the one that tells. */
+  /** Returns the leader's addresses, unless the leader is the reporting member itself. */
   ofOtherLeader({ leader, memberId, members }: NodeStatus): readonly string[] {
     return leader === memberId ? [] : this.#usable(members.members.find(({ id }) => id === leader)?.clientAddresses ?? []);
   }
@@ -52,7 +52,8 @@ export class Addresses {
       return false;
     }
     if (this.#needsTls && !place.isTls) return false;
-    // Such an address of a member on another machine leads to a stranger on this one.
+    // A local address advertised by a remote member would reach an unrelated process on this
+    // machine.
     return place.path === undefined && !isWildcard(place.host) && (this.#isLocal || !isLoopback(place.host));
   }
 }

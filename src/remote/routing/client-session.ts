@@ -1,7 +1,8 @@
 /**
- * Numbers the writes of a remote client, so that the members apply each once, however often and
- * wherever it is sent (core/kv/state/session-table.ts, thesis 6.3). Unlike the session of a node,
- * it makes a write wait for its number: a client cannot see in the log what has become of a write.
+ * Assigns sequence numbers to a remote client's writes, so that the cluster applies each only once,
+ * however often and wherever it is retried (core/kv/state/session-table.ts, thesis 6.3). Unlike a
+ * node's session, it makes a write wait for its number, because a client cannot see a write's
+ * outcome in the log.
  */
 import { CLIENT_SESSION } from "../../api/remote/protocol.ts";
 import { writeBatchSession } from "../../core/batch.ts";
@@ -12,12 +13,12 @@ import type { Clock } from "../../host/clock.ts";
 import type { OwnWrite } from "../../node/context/replicated-state.ts";
 import { momentOf } from "../../node/data/lease-deadline.ts";
 
-/** If the cluster has no room for another session, it is asked again after this time. */
+/** Retry interval if the cluster's session table is full. */
 const REFUSED_MS = 10_000;
 
 type PackedWrite = Pick<OwnWrite, "record" | "commands">;
 
-/** The numbers of one write. */
+/** The sequence numbers of one write. */
 export interface WriteNumbers {
   readonly first: number;
   readonly givenAt: number;
@@ -27,9 +28,9 @@ export class ClientSession {
   readonly #clock: Clock;
   #id: { readonly high: number; readonly low: number } | undefined;
   #next = 1;
-  /** The writes that somebody waits for, in the order of their numbers. */
+  /** Writes that a caller is waiting for, in sequence order. */
   readonly #unsettled = new Set<WriteNumbers>();
-  /** Until then the last answer about the session holds: that it is open, or that there is no room. */
+  /** Until when the last known session state (open, or refused for lack of capacity) is valid. */
   #knownUntil = Number.NEGATIVE_INFINITY;
   #askedAt = 0;
 
@@ -38,8 +39,9 @@ export class ClientSession {
   }
 
   /**
-   * Writes the next numbers into the record. "closed": a session must be opened first. "full":
-   * earlier writes must be settled first. "refused": the write has to go without numbers.
+   * Stamps the record with the next sequence numbers. "closed": a session must be opened first.
+   * "full": earlier writes must settle first. "refused": the write must be sent without
+   * deduplication.
    */
   number({ record, commands }: PackedWrite): WriteNumbers | "closed" | "full" | "refused" {
     const now = this.#now();
@@ -55,7 +57,7 @@ export class ClientSession {
     return numbers;
   }
 
-  /** Nobody waits for this write any more. `results` is undefined if it was not answered. */
+  /** Marks a write as no longer awaited. `results` is undefined if it got no response. */
   settle(numbers: WriteNumbers, results: Uint8Array | undefined): void {
     if (!this.#unsettled.delete(numbers) || results === undefined) return;
     const reader = new ResultReader(results);
@@ -64,7 +66,7 @@ export class ClientSession {
     else this.#knownUntil = Math.max(this.#knownUntil, numbers.givenAt + CLIENT_SESSION.lifeMs / 2);
   }
 
-  /** Takes the numbers out of a write that was refused as a whole. It may get new ones. */
+  /** Removes the sequence numbers from a write that was rejected as a whole, so that it can get new ones. */
   unnumber({ record }: PackedWrite, numbers: WriteNumbers): void {
     this.#unsettled.delete(numbers);
     writeBatchSession(record, undefined);
@@ -75,13 +77,14 @@ export class ClientSession {
     this.forget();
     this.#askedAt = this.#now();
     const batch = new CommandBatch(256);
-    // No session has this id. The command only moves the next one to the place for clients.
+    // A no-op, since no session has this ID. It only shifts the next command to the batch position
+    // that identifies client sessions.
     batch.closeSession({ high: 0, low: CLIENT_SESSION_PLACE });
     batch.openSession(CLIENT_SESSION);
     return { commands: batch.count, record: batch.finish() };
   }
 
-  /** Returns false if the cluster has no room for the session. */
+  /** Returns false if the cluster has no capacity for the session. */
   onOpened(results: Uint8Array): boolean {
     const reader = new ResultReader(results);
     this.#id = reader.next() && reader.next() ? reader.session : undefined;
@@ -89,7 +92,10 @@ export class ClientSession {
     return this.#id !== undefined;
   }
 
-  /** Returns the write that frees the session's room in the cluster, or undefined if there is none. */
+  /**
+   * Returns the write that closes the session and frees its capacity, or undefined if there is no
+   * session.
+   */
   closing(): PackedWrite | undefined {
     if (this.#id === undefined) return undefined;
     const batch = new CommandBatch(256);
@@ -98,7 +104,7 @@ export class ClientSession {
     return { commands: batch.count, record: batch.finish() };
   }
 
-  /** The next write needs a new session. Writes that have numbers keep them. */
+  /** Forces a new session for the next write. Writes that already have sequence numbers keep them. */
   forget(): void {
     this.#id = undefined;
     this.#next = 1;
@@ -106,7 +112,7 @@ export class ClientSession {
     this.#knownUntil = Number.NEGATIVE_INFINITY;
   }
 
-  /** A session also ages while this machine is suspended. */
+  /** Includes time during which this machine was suspended, because the session keeps aging. */
   #now(): number {
     return momentOf(this.#clock).elapsed;
   }

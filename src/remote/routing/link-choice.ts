@@ -1,7 +1,7 @@
 /**
- * Keeps a client linked to the best member that it can reach. The leader is best, because a call
- * then needs no further hop. Next comes any member that has a leader, and last any member at all.
- * A link is given up for a better one only when that has answered.
+ * Keeps a client connected to the best reachable member: preferably the leader, which saves a hop
+ * per call, then any member that has a leader, then any member at all. A connection is abandoned
+ * for a better one only once that one has responded.
  */
 import type { LogRecord } from "../../client/options/engine-options.ts";
 import type { EngineError } from "../../errors.ts";
@@ -13,12 +13,12 @@ import { LinkRace } from "./link-race.ts";
 import { noEndpoint, type Dial, type MemberLink } from "./link.ts";
 import { watchSilence, type SilenceOptions } from "./silence.ts";
 
-/** The pause between two searches doubles from the first value up to the second. */
+/** Bounds of the exponential backoff between searches. */
 const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 500;
-/** While calls are served, the search for the leader can pause this long. */
+/** Maximum backoff when searching for the leader while calls are still being served. */
 const LEADER_PAUSE_MS_MAX = 30_000;
-/** A move to the leader waits this long for the writes on the old link. Then it is put off. */
+/** How long a switch to the leader waits for writes on the old connection to drain before it is postponed. */
 const DRAIN_MS_MAX = 250;
 
 export interface LinkChoiceOptions extends SilenceOptions {
@@ -28,17 +28,20 @@ export interface LinkChoiceOptions extends SilenceOptions {
   log(record: LogRecord): void;
 }
 
-/** The one who sends calls over the chosen link. */
+/** The consumer of the chosen connection. */
 export interface LinkUser {
-  /** Calls wait for answers. */
+  /** Whether calls are awaiting responses. */
   readonly isWaiting: boolean;
-  /** Nothing is under way that would suffer from a change of the link. */
+  /** Whether nothing is in flight that a connection switch would disrupt. */
   readonly canMove: boolean;
-  /** There is a new link. `isRestored` says that its data do not continue what the client has seen. */
+  /**
+   * Called with each new connection. `isRestored` means that its data does not continue the history
+   * that the client has seen.
+   */
   onLink(link: MemberLink, isRestored: boolean): void;
   onLinkLost(error: EngineError): void;
   onAnswer(answer: FromNode): void;
-  /** A search has found nothing, or a move was put off. */
+  /** Called when a search found nothing or a switch was postponed. */
   onNoChange(): void;
 }
 
@@ -50,20 +53,20 @@ interface FoundLink {
 
 export class LinkChoice {
   link: MemberLink | undefined;
-  /** Says why there is no link. */
+  /** Why there is no connection. */
   problem: EngineError = noEndpoint("no endpoint has answered yet");
   readonly #options: LinkChoiceOptions;
   readonly #user: LinkUser;
-  /** The address of the link, or of the last one. */
+  /** Address of the current or most recent connection. */
   #address = "";
   #clusterId: string | undefined;
-  /** The newest revision that earlier links have told. */
+  /** The highest revision reported by earlier connections. */
   #revision = 0;
   #unservedSince: number | undefined;
   #linkedAt = 0;
-  /** Names the goal of the search. It is a text, so that a change is easy to see. */
+  /** The goal of the current search, as a string for easy comparison. */
   #goal = "";
-  /** The race, the pause after it, or the wait for a move. */
+  /** The current race, the backoff after it, or the wait for a switch. */
   #search: Pick<Timer, "cancel"> | undefined;
   #better: FoundLink | undefined;
   #pauseMs = 0;
@@ -76,22 +79,22 @@ export class LinkChoice {
     this.#review();
   }
 
-  /** The cluster of the last link, or "" before the first. */
+  /** Cluster ID of the latest connection, or "" before the first. */
   get clusterId(): string {
     return this.#clusterId ?? "";
   }
 
-  /** The newest revision that this client has heard of. */
+  /** The highest revision that this client has seen. */
   get revision(): number {
     return Math.max(this.#revision, this.link?.revision ?? 0);
   }
 
-  /** How long there has been no link to a member that has a leader. It is -1 while there is one. */
+  /** How long the client has had no connection to a member with a leader, or -1 while it has one. */
   get unservedMs(): number {
     return this.#unservedSince === undefined ? -1 : this.#options.clock.now() - this.#unservedSince;
   }
 
-  /** While this is true, no further writes should be sent. */
+  /** While true, no new writes should be sent. */
   get isMoving(): boolean {
     return this.#better !== undefined;
   }
@@ -102,12 +105,12 @@ export class LinkChoice {
     this.#release();
   }
 
-  /** Gives the link up as if it were lost. The next one is made with new credentials, if need be. */
+  /** Drops the connection as if it were lost. The next one uses fresh credentials if necessary. */
   drop(reason: string): void {
     this.#onLost(noEndpoint(reason));
   }
 
-  /** Begins another search if the link or its leader has changed. */
+  /** Starts a new search if the connection or its leader has changed. */
   #review(): void {
     if (this.#isClosed) return;
     const { addresses, clock } = this.#options;
@@ -118,7 +121,7 @@ export class LinkChoice {
     if (goal === this.#goal) return;
     this.#goal = goal;
     this.#endSearch();
-    // A member that greets and then hangs up must not be dialled without a pause.
+    // Keep backing off from a member that disconnects right after the handshake.
     if (clock.now() - this.#linkedAt > PAUSE_MS_MAX) this.#pauseMs = 0;
     this.#searchSoon();
   }
@@ -126,7 +129,8 @@ export class LinkChoice {
   #candidates(): readonly string[] {
     const { addresses } = this.#options;
     if (this.link?.status.ready === true) return addresses.ofOtherLeader(this.link.status);
-    // The last address comes last. Behind a load balancer it can lead to another member next time.
+    // Try the most recent address last. Behind a load balancer, it may reach a different member
+    // next time.
     return addresses.all.toSorted((one, other) => Number(one === this.#address) - Number(other === this.#address));
   }
 
@@ -135,7 +139,7 @@ export class LinkChoice {
     if (this.#candidates().length === 0) return;
     const pauseMs = Math.min(this.#pauseMs, this.link?.status.ready === true ? LEADER_PAUSE_MS_MAX : PAUSE_MS_MAX);
     this.#pauseMs = Math.max(PAUSE_MS_MIN, 2 * pauseMs);
-    // The random part keeps the clients of a lost member from coming back all at once.
+    // Jitter keeps the clients of a failed member from all reconnecting at once.
     this.#search = clock.setTimer(pauseMs * (0.5 + random.uint32() / 2 ** 33), () => this.#race());
   }
 
@@ -164,7 +168,7 @@ export class LinkChoice {
 
   #objection(found: MemberLink, address: string): string | undefined {
     const isServed = this.link?.status.ready === true;
-    // The address of a member that is gone may belong to anybody by now.
+    // A departed member's address may have been reassigned.
     if (this.#isForeign(found) && (isServed || !this.#options.addresses.isGiven(address))) return "it belongs to another cluster";
     if (this.link !== undefined && !found.status.ready) return "it has no leader";
     return isServed && found.status.role !== "leader" ? "it does not lead" : undefined;
@@ -223,7 +227,7 @@ export class LinkChoice {
     this.#user.onLinkLost(error);
   }
 
-  /** Returns false if there was no link. */
+  /** Returns false if there was no connection. */
   #release(): boolean {
     const { link } = this;
     this.#revision = this.revision;

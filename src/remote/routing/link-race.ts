@@ -1,9 +1,9 @@
-/** Dials several addresses, each a little after the one before, and keeps the first link that will do. */
+/** Races staggered connection attempts to several addresses, and keeps the first acceptable connection. */
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { noEndpoint, type Dial, type MemberLink } from "./link.ts";
 
-/** If an address has not answered after this time, the next one is dialled beside it. */
+/** Delay before the next address is dialed in parallel. */
 const STAGGER_MS = 100;
 
 export interface RaceOptions {
@@ -11,19 +11,19 @@ export interface RaceOptions {
   readonly dial: Dial;
   readonly addresses: readonly string[];
   readonly seenRevision: number;
-  /** The time for each address. */
+  /** Timeout per address. */
   readonly timeoutMs: number;
-  /** Returns why a link will not do, or undefined. */
+  /** Returns why a connection is unacceptable, or undefined. */
   objection(link: MemberLink, address: string): string | undefined;
   onWon(link: MemberLink, address: string): void;
-  /** No address has led to a link. The error names the reason for each. */
+  /** Called when every address has failed. The error lists the reason for each. */
   onFailed(error: EngineError): void;
 }
 
-/** It begins at once, and calls back later. There must be at least one address. */
+/** Starts immediately and calls back asynchronously. Requires at least one address. */
 export class LinkRace {
   readonly #options: RaceOptions;
-  /** The attempts under way, each with the timer of its timeout. */
+  /** Attempts in flight, each with its timeout timer. */
   readonly #attempts = new Map<AbortController, Timer>();
   readonly #reasons: string[] = [];
   #refusal: EngineError | undefined;
@@ -35,7 +35,7 @@ export class LinkRace {
     this.#dialNext();
   }
 
-  /** Gives all attempts up. Nothing is called back afterwards. */
+  /** Aborts all attempts. No callbacks fire afterwards. */
   cancel(): void {
     this.#stagger?.cancel();
     for (const attempt of [...this.#attempts.keys()]) if (this.#finish(attempt)) attempt.abort();
@@ -62,7 +62,7 @@ export class LinkRace {
     }, fail);
   }
 
-  /** Returns false if the attempt was over already. */
+  /** Returns false if the attempt had already finished. */
   #finish(attempt: AbortController): boolean {
     this.#attempts.get(attempt)?.cancel();
     return this.#attempts.delete(attempt);

@@ -1,6 +1,6 @@
 /**
- * A client's connection to one member. It takes the calls that a node takes, and gives a node's
- * answers. One kind of link speaks this package's protocol, and one speaks etcd's.
+ * A client's connection to one member, with the same calls and responses as a node. There are two
+ * implementations: one for d-engine's protocol and one for etcd's.
  */
 import type { MemberLimits } from "../../api/remote/protocol.ts";
 import { EngineError } from "../../errors.ts";
@@ -8,59 +8,59 @@ import type { FromNode, NodeStatus, ToNode } from "../../node/context/boundary.t
 
 export interface LinkListener {
   onAnswer(answer: FromNode): void;
-  /** Is called once, unless the link was closed before. */
+  /** Called once, unless the connection was closed first. */
   onEnd(error: EngineError): void;
 }
 
-/** A link is made only after its member has answered. It never connects again by itself. */
+/** Created only after the member has responded. It never reconnects. */
 export interface MemberLink {
   readonly protocol: "d-engine" | "etcd";
   readonly limits: MemberLimits;
-  /** The status that the member has told last. */
+  /** The member's last reported status. */
   readonly status: NodeStatus;
-  /** The newest revision that the member has told. */
+  /** The highest revision that the member has reported. */
   readonly revision: number;
-  /** How long the member had been without a leader when the link was made. An etcd does not tell. */
+  /** How long the member had been without a leader at connect time. Not reported by etcd. */
   readonly leaderlessMs?: number;
-  /** The user as whom the member takes this link. It is "" for nobody. An etcd does not tell. */
+  /** The user that the connection is authenticated as, or "" if anonymous. Not reported by etcd. */
   readonly user?: string;
-  /** This number changes whenever something arrives, also a part of a message. */
+  /** Changes whenever anything is received, even part of a message. */
   readonly heard: number;
-  /** Says why watches cannot ask for progress, or is undefined if they can. */
+  /** Why watches cannot request progress, or undefined if they can. */
   readonly progressRefusal?: EngineError | undefined;
   /** The link accepts no new calls, and ends when its writes in flight have completed. */
   readonly isDraining?: boolean;
-  /** Replaces the listener. If the link has ended already, the new one is told so at once. */
+  /** Replaces the listener. If the connection has already ended, the new one is notified immediately. */
   listen(listener: LinkListener): void;
-  /** Never throws, and never answers before it returns. */
+  /** Never throws, and never responds synchronously. */
   send(call: ToNode): void;
-  /** Makes the member say something. */
+  /** Elicits a response from the member. */
   ping(): void;
   close(): void;
 }
 
 export interface DialOptions {
   /**
-   * A member that is behind this revision catches up with its leader first. So the link's revision
-   * is lower only if the cluster has lost data.
+   * A member that is behind this revision first catches up with the leader, so the connection's
+   * revision is lower only if the cluster has lost data.
    */
   readonly seenRevision: number;
   readonly timeoutMs: number;
-  /** Gives the attempt up. It never aborts after the link was made. */
+  /** Aborts the attempt. Never fires once the connection is established. */
   readonly signal: AbortSignal;
 }
 
 /** Connects to the member at an address. Rejects with an EngineError. */
 export type Dial = (address: string, options: DialOptions) => Promise<MemberLink>;
 
-/** Passes a link's answers to its listener, and sees that the link ends once. */
+/** Forwards a connection's responses to its listener, and ensures that it ends only once. */
 export class LinkOutput {
   readonly #release: () => void;
   #listener: LinkListener | undefined;
   #error: EngineError | undefined;
   isEnded = false;
 
-  /** `release` frees the link's connection. */
+  /** `release` frees the underlying transport. */
   constructor(release: () => void) {
     this.#release = release;
   }
@@ -74,7 +74,7 @@ export class LinkOutput {
     if (!this.isEnded) this.#listener?.onAnswer(answer);
   }
 
-  /** Without an error the link was closed, and the listener is not told. */
+  /** No error means a deliberate close, of which the listener is not notified. */
   end(error?: EngineError): void {
     if (this.isEnded) return;
     this.isEnded = true;
@@ -84,7 +84,7 @@ export class LinkOutput {
   }
 }
 
-/** Returns the error of a connection that could not be made, or was lost. */
+/** Returns the error for a connection that failed or was lost. */
 export function noEndpoint(message: string, cause?: unknown): EngineError {
   return new EngineError("UNAVAILABLE", message, { reason: "noEndpoint" }, cause === undefined ? {} : { cause });
 }

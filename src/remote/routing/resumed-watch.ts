@@ -1,6 +1,6 @@
 /**
- * Remembers how far a watch has got, so that it goes on over the next link without a gap and
- * without a repetition. Its reader does not notice the change.
+ * Tracks a watch's position so that it resumes on the next connection without gaps or duplicates,
+ * transparently to its reader.
  */
 import { WATCHED_CREDIT_BYTES } from "../../api/remote/protocol.ts";
 import { decodeKv } from "../../core/kv/table/packed-kv.ts";
@@ -12,15 +12,15 @@ import type { MemberLink } from "./link.ts";
 export class ResumedWatch {
   readonly #order: Call<"watch">;
   #link: MemberLink | undefined;
-  /** The first revision that the reader lacks. It is undefined before the first link and reset. */
+  /** The first revision that the reader has not received. Undefined before the first connection and reset. */
   #next: number | undefined;
   #isInitial: boolean;
   #creditBytes: number;
   #wantsProgress = false;
   #isRegistered = false;
-  /** The revision or the reset that comes in parts, and how many of its items the reader has. */
+  /** The multi-part revision or reset in progress, and how many of its items the reader has received. */
   #parted: Pick<Watched, "what" | "revision" | "count"> | undefined;
-  /** How many items of it the present link has sent. */
+  /** How many of those items the current connection has sent. */
   #sent = 0;
 
   constructor(order: Call<"watch">) {
@@ -30,14 +30,14 @@ export class ResumedWatch {
     this.#creditBytes = order.creditBytes;
   }
 
-  /** Opens the watch on a link. `seenRevision` is the newest revision that the client has heard of. */
+  /** Opens the watch on a connection. `seenRevision` is the highest revision that the client has seen. */
   open(link: MemberLink, seenRevision: number): void {
     this.#link = link;
     this.#sent = 0;
     link.send({ ...this.#order, fromRevision: this.#next, initial: this.#isInitial, creditBytes: this.#creditBytes });
     if (this.#wantsProgress) this.requestProgress();
-    // The link may break before it tells where the watch has begun, and after a later write of this
-    // client was applied. The watch must not miss that write.
+    // The connection may fail after a later write by this client was applied, but before it reports
+    // the watch's start revision. The watch must not miss that write.
     if (!this.#isInitial) this.#next ??= seenRevision + 1;
   }
 
@@ -70,7 +70,7 @@ export class ResumedWatch {
     this.#link?.send({ kind: "watchProgress", watch: this.#order.call });
   }
 
-  /** Returns what the reader gets of a message, or undefined if it has all of that already. */
+  /** Filters a message for the reader. Returns undefined if it is entirely a duplicate. */
   pass(message: FromNode): FromNode | undefined {
     if (message.kind === "watched") return this.#passWatched(message);
     if (message.kind === "failed") return message;
@@ -89,7 +89,10 @@ export class ResumedWatch {
     return what === "events" || what === "reset" ? this.#unrepeated(watched) : watched;
   }
 
-  /** A new link sends a revision or a reset from its beginning. What the reader has is cut off. */
+  /**
+   * A new connection replays a revision or reset from its start, so drop the items that the reader
+   * already has.
+   */
   #unrepeated(watched: Watched): Watched | undefined {
     const { what, revision, count, more, bytes } = watched;
     const known = this.#parted?.what === what && this.#parted.revision === revision ? this.#parted.count : 0;
@@ -101,7 +104,7 @@ export class ResumedWatch {
     let at = 0;
     for (let i = 0; i < repeated; i++) at = (what === "events" ? decodeWatchEvent(bytes, at) : decodeKv(bytes, at)).next;
     const isDropped = what === "events" && repeated === count;
-    // The reader gives credit back only for what it gets.
+    // The reader returns credit only for what it receives.
     this.credit(at + (isDropped ? WATCHED_CREDIT_BYTES : 0));
     return isDropped ? undefined : { ...watched, bytes: bytes.subarray(at), count: count - repeated };
   }

@@ -1,4 +1,4 @@
-/** One call of a remote client, from its start to its answer, over however many links it takes. */
+/** The state of one remote call from start to response, across any number of connections. */
 import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { namingLimit, toWire, type EngineError } from "../../errors.ts";
@@ -6,16 +6,19 @@ import type { FromNode } from "../../node/context/boundary.ts";
 import type { Timed } from "../../node/data/deadline-heap.ts";
 import type { WriteNumbers } from "./client-session.ts";
 
-/** Tells whether a member has refused a call for the token of its link. It has then done nothing. */
+/**
+ * Returns whether the member rejected a call because of the connection's token, in which case
+ * nothing was applied.
+ */
 export function refusesToken(answer: FromNode): boolean {
   if (answer.kind !== "written") return answer.kind === "failed" && answer.error.code === "UNAUTHENTICATED";
-  // All commands of a write have the same caller, so the first one speaks for the others.
+  // All commands of a write have the same caller, so checking the first is enough.
   const reader = new ResultReader(answer.results);
   const code = reader.next() ? reader.refusal?.code : undefined;
   return code === "badToken" || code === "noUser";
 }
 
-/** The answer to any other call has the kind of the call. */
+/** For all other calls, the response has the same kind as the call. */
 const ANSWER_KINDS: Readonly<Partial<Record<AnsweredCall["kind"], FromNode["kind"]>>> = {
   write: "written",
   readTxn: "written",
@@ -26,17 +29,17 @@ const ANSWER_KINDS: Readonly<Partial<Record<AnsweredCall["kind"], FromNode["kind
 export class RoutedCall implements Timed {
   readonly call: AnsweredCall;
   readonly answer: (answer: FromNode) => void;
-  /** When its time is over. */
+  /** When the call times out. */
   readonly endsAt: number;
-  /** When the router looks at it. That is a little later if a member may still tell the reason. */
+  /** When the router expires it: slightly later, if a member may still report the reason. */
   deadline: number;
   heapAt = -1;
-  /** It would do harm if it happened twice. A renewal of leases, which is urgent, would not. */
+  /** Whether applying it twice would be harmful. Lease renewals, the urgent writes, are idempotent. */
   readonly isChange: boolean;
   numbers: WriteNumbers | undefined;
-  /** Says whether it may be sent again after it has left. */
+  /** Whether it may be retried once it has been sent. */
   isRepeatable: boolean;
-  /** It has left once, and nobody knows what has become of that. */
+  /** Whether an earlier attempt was sent and its outcome is unknown. */
   isInDoubt = false;
 
   constructor(call: AnsweredCall, now: number, answer: (answer: FromNode) => void) {
@@ -48,21 +51,21 @@ export class RoutedCall implements Timed {
     this.isRepeatable = !this.isChange;
   }
 
-  /** Throws unless the answer is one that this call can get. It has come over the network. */
+  /** Throws unless the response, which came over the network, matches this call's kind. */
   check(answer: FromNode): void {
     const { kind } = this.call;
     if (answer.kind !== "failed" && answer.kind !== (ANSWER_KINDS[kind] ?? kind))
       throw new TypeError(`it does not fit a call "${kind}"`);
   }
 
-  /** Says whether only a member with a leader can answer it. */
+  /** Whether only a member with a leader can serve it. */
   get needsLeader(): boolean {
     const { call } = this;
     if ("consistency" in call) return call.consistency !== "eventual";
     return call.kind !== "inspect" && call.kind !== "hash" && call.kind !== "backup";
   }
 
-  /** Returns the answer for a failure. A member knows only the last attempt, and the time left for it. */
+  /** Builds the failure response. A member knows only about the last attempt and its remaining time. */
   failure(error: EngineError): FromNode {
     const wire = toWire(namingLimit(error, this.call.timeoutMs) as EngineError);
     if (wire.mayHaveApplied || !this.isInDoubt || !(this.isChange || this.call.kind === "write"))

@@ -1,10 +1,12 @@
 /**
- * Stands for the node in a remote client. It takes the calls that a node takes, sends them over the
- * chosen link, and answers each exactly once. When a link is lost, reads, watches and numbered
- * writes go on over the next one. Any other write that has left fails with `mayHaveApplied`.
+ * Takes the place of the node in a remote client. It accepts the same calls as a node, sends them
+ * over the chosen connection, and responds to each exactly once. When a connection is lost, reads,
+ * watches and writes with sequence numbers continue on the next one. Any other write that was
+ * already sent fails with `mayHaveApplied`.
  *
- * A link keeps the token with which it began. When the member refuses that, the router sends nothing
- * more, waits for the answers to its changes, and gives the link up. The next link logs in again.
+ * A connection keeps the token that it was opened with. When the member rejects that token, the
+ * router stops sending, waits for the responses to its in-flight changes, and drops the connection.
+ * The next connection reauthenticates.
  */
 import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
 import { STREAM_CALLS_MAX, STREAM_WAIT_MS_MAX } from "../../api/remote/protocol.ts";
@@ -20,25 +22,28 @@ import { ResumedWatch } from "./resumed-watch.ts";
 import { refusesToken, RoutedCall } from "./routed-call.ts";
 import { StreamResets } from "./stream-resets.ts";
 
-/** A member knows best why a call has taken too long. Its answer may come this much later. */
+/**
+ * Extra time for a member's timeout response to arrive, since the member knows best why a call took
+ * too long.
+ */
 const GRACE_MS = 100;
-/** The bytes of the writes that wait or are under way. Further ones are refused. */
+/** Limit on the bytes of queued and in-flight writes. Further writes are rejected. */
 const WRITE_BYTES_MAX: number = 256 << 20;
-/** So many changes are under way at most, and as many other calls. So neither starves the other. */
+/** In-flight limit, applied separately to changes and to other calls so that neither starves the other. */
 const SENT_MAX = STREAM_CALLS_MAX / 2;
-/** No further write leaves while so many bytes of writes are under way. */
+/** No more writes are sent while this many write bytes are in flight. */
 const SENT_BYTES_MAX: number = 8 << 20;
-/** The pause before a watch that a member could not serve is opened again. */
+/** Delay before reopening a watch that a member could not serve. */
 const WATCH_RETRY_MS = 500;
-/** The ids of the router's own writes begin here, far above those of its callers. */
+/** First ID for the router's own writes, far above those of its callers. */
 const OWN_CALLS: number = 2 ** 52;
 
-/** The one whose calls are routed. */
+/** The consumer whose calls are routed. */
 export interface RouterListener {
   onAnswer(answer: FromNode): void;
-  /** There is a new link. After a restore, the router has forgotten all watches. */
+  /** Called with each new connection. After a restore, the router has dropped all watches. */
   onLink(link: MemberLink, isRestored: boolean): void;
-  /** No endpoint has answered in a whole round. The router goes on trying. */
+  /** Called when no endpoint responded in a full round. The router keeps trying. */
   onUnreachable(error: EngineError): void;
 }
 
@@ -47,14 +52,14 @@ export class Router implements LinkUser {
   readonly #listener: RouterListener;
   readonly #choice: LinkChoice;
   readonly #session: ClientSession;
-  /** All calls, in the order in which they were made. Each is in one of the three sets. */
+  /** All calls, in submission order. Each is in one of the three sets below. */
   readonly #calls = new Map<CallId, RoutedCall>();
   readonly #waitingChanges = new Set<RoutedCall>();
   readonly #waitingOthers = new Set<RoutedCall>();
   readonly #sent = new Set<RoutedCall>();
   readonly #deadlines = new DeadlineHeap<RoutedCall>();
   readonly #watches = new Map<CallId, ResumedWatch>();
-  /** A backup cannot go on at another member. */
+  /** Backups in progress, which cannot resume on another member. */
   readonly #backups = new Set<CallId>();
   readonly #resets = new StreamResets();
   #ownCalls = 0;
@@ -67,11 +72,11 @@ export class Router implements LinkUser {
   #nextOwnCall = OWN_CALLS;
   #isOpeningSession = false;
   #isTokenRefused = false;
-  /** The user of the last link. Only the user who has opened a session may use it. */
+  /** The user of the latest connection. A session may be used only by the user who opened it. */
   #user: string | undefined;
   #onIdle: (() => void) | undefined;
 
-  /** Begins to connect. */
+  /** Starts connecting. */
   constructor(options: LinkChoiceOptions, listener: RouterListener) {
     this.#options = options;
     this.#listener = listener;
@@ -83,7 +88,7 @@ export class Router implements LinkUser {
     return this.#choice.clusterId;
   }
 
-  /** The newest revision that this client has heard of. */
+  /** The highest revision that this client has seen. */
   get revision(): number {
     return this.#choice.revision;
   }
@@ -113,7 +118,7 @@ export class Router implements LinkUser {
     else if ("call" in message && "timeoutMs" in message) this.#add(message, this.#listener.onAnswer);
   }
 
-  /** Sends a write that does no harm if it is applied twice, such as the renewal of leases. */
+  /** Sends an idempotent write, such as a lease renewal. */
   write({ record, commands, timeoutMs, done, failed }: OwnWrite): void {
     this.#add({ kind: "write", call: this.#nextOwnCall++, record, commands, timeoutMs, isUrgent: true }, (answer) => {
       if (answer.kind === "written") done(answer.results);
@@ -121,7 +126,7 @@ export class Router implements LinkUser {
     });
   }
 
-  /** Waits for the calls under way and closes the session, as far as that works within `timeoutMs`. */
+  /** Waits for pending calls and closes the session, on a best-effort basis within `timeoutMs`. */
   drain(timeoutMs: number, done: () => void): void {
     const finish = (): void => {
       timer.cancel();
@@ -138,7 +143,7 @@ export class Router implements LinkUser {
     this.#pump();
   }
 
-  /** Ends the link. Calls fail with CLOSED. */
+  /** Closes the connection. Pending calls fail with CLOSED. */
   close(): void {
     this.#choice.close();
     this.#isTokenRefused = false;
@@ -178,7 +183,7 @@ export class Router implements LinkUser {
     (routed.isChange ? this.#waitingChanges : this.#waitingOthers).add(routed);
   }
 
-  /** Sends what may leave now. Changes leave in the order in which they were made. */
+  /** Sends whatever can be sent now. Changes are sent in submission order. */
   #pump(): void {
     if (this.#isTokenRefused && this.#sentChanges === 0) this.#choice.drop("the member does not take the token any more");
     const { link, isMoving } = this.#choice;
@@ -188,7 +193,8 @@ export class Router implements LinkUser {
       if (this.#sent.size - this.#sentChanges >= SENT_MAX) break;
       if (this.#resets.admits(routed)) this.#send(routed, link);
     }
-    // A change that waits here for a leader can still fail with the promise that nothing has happened.
+    // A change that waits here for a leader can still fail with the guarantee that it was not
+    // applied.
     if (isMoving || !link.status.ready) return;
     for (const routed of this.#waitingChanges) {
       if (this.#sentChanges >= SENT_MAX || this.#sentBytes >= SENT_BYTES_MAX || !this.#resets.admits(routed)) break;
@@ -197,12 +203,14 @@ export class Router implements LinkUser {
     }
   }
 
-  /** Makes a change repeatable, if it can be. Returns false if it has to wait for its numbers. */
+  /** Makes a change safe to retry, if possible. Returns false if it must wait for sequence numbers. */
   #number(routed: RoutedCall, link: MemberLink): boolean {
     if (link.protocol === "etcd") return true;
-    // The id of a member is never used again. Often the link ends because its own member is removed.
+    // Removal is safe to retry because member IDs are never reused. It often ends the connection,
+    // when it removes the connected member.
     if (routed.call.kind === "changeMember") routed.isRepeatable = routed.call.change.what === "remove";
-    // A move can end its own link too. If the named member leads already, it changes nothing.
+    // A leadership transfer can also end its own connection. It is a no-op if the target already
+    // leads.
     if (routed.call.kind === "moveLeader") routed.isRepeatable = routed.call.to !== undefined;
     if (routed.call.kind !== "write" || routed.numbers !== undefined) return true;
     const numbers = this.#session.number(routed.call);
@@ -240,7 +248,7 @@ export class Router implements LinkUser {
     this.#sentBytes += bytesOf(routed);
     if (routed.isChange) this.#sentChanges++;
     const call = { ...routed.call, timeoutMs: Math.max(0, Math.ceil(routed.endsAt - this.#options.clock.now())) };
-    // The old link may have told a newer revision while this one was dialled.
+    // The old connection may have reported a newer revision while this one was being dialed.
     if (link.revision < this.revision && "minRevision" in call) call.minRevision = Math.max(call.minRevision, this.revision);
     link.send(call);
   }
@@ -292,7 +300,10 @@ export class Router implements LinkUser {
     this.#pump();
   }
 
-  /** The member cannot serve the watch now. A new link reopens it too, whichever comes first. */
+  /**
+   * Retries a watch that the member cannot serve right now, after a delay or on the next
+   * connection, whichever comes first.
+   */
   #reopenSoon(watch: ResumedWatch): void {
     watch.detach();
     this.#reopenTimer ??= this.#options.clock.setTimer(WATCH_RETRY_MS, () => {
@@ -302,12 +313,12 @@ export class Router implements LinkUser {
     });
   }
 
-  /** Watches and reads go on over the next link by themselves. A change must be queued again. */
+  /** Watches and reads continue on the next connection automatically, but a change must be requeued. */
   #onTokenRefused(answer: FromNode, routed: RoutedCall | undefined): void {
     this.#isTokenRefused = true;
     if (routed?.isChange !== true) return;
-    // An earlier attempt may still arrive, so the write must keep its numbers. But the session
-    // remembers a refusal that has come through the log, and would only repeat it.
+    // An earlier attempt may still arrive, so the write must keep its sequence numbers. But the
+    // session caches a rejection that came through the log, so a retry would only repeat it.
     if (routed.isInDoubt && answer.kind === "written") return this.#onCallAnswered(routed, answer);
     if (!routed.isInDoubt && routed.call.kind === "write" && routed.numbers !== undefined) {
       this.#session.unnumber(routed.call, routed.numbers);
@@ -329,14 +340,14 @@ export class Router implements LinkUser {
     const hasTime = routed.call.timeoutMs > STREAM_WAIT_MS_MAX && routed.endsAt > this.#options.clock.now();
     const isOverdue = code === "TIMEOUT" && routed.call.kind !== "backup";
     if (!isOverdue || !hasTime || !routed.isRepeatable) return this.#fail(routed, fromWire(answer.error));
-    // The member has given up before the caller does.
+    // The member timed out before the caller's deadline, so retry.
     routed.isInDoubt ||= mayHaveApplied;
     this.#resets.forget(routed);
     this.#unqueue(routed);
     this.#requeue();
   }
 
-  /** Queues all calls that are not under way, in the order in which they were made. */
+  /** Requeues all calls that are not in flight, in submission order. */
   #requeue(): void {
     this.#waitingChanges.clear();
     this.#waitingOthers.clear();
@@ -358,7 +369,8 @@ export class Router implements LinkUser {
     if (link.user !== this.#user) this.#session.forget();
     this.#user = link.user;
     if (isRestored) {
-      // The numbers mean nothing in the restored log, and may even be those of another client.
+      // The sequence numbers are meaningless in the restored log, and may even belong to another
+      // client.
       this.#session.forget();
       this.#watches.clear();
       const error = noEndpoint("the cluster was restored while the call was under way");
@@ -376,7 +388,7 @@ export class Router implements LinkUser {
     this.#listener.onUnreachable(problem);
   }
 
-  /** Ends all calls and watches. Waiting does not mend credentials that are refused. */
+  /** Fails all calls and watches, because waiting does not fix rejected credentials. */
   #failAll(error: EngineError): void {
     const watches = [...this.#watches.keys()];
     this.#watches.clear();
@@ -399,7 +411,8 @@ export class Router implements LinkUser {
     for (let due = this.#deadlines.first; due !== undefined && due.deadline <= now; due = this.#deadlines.first) {
       const isSent = this.#sent.has(due);
       if (isSent && due.deadline === due.endsAt) {
-        // The grace counts from now. If this thread was blocked, the answer is in the socket already.
+        // Start the grace period now: if this thread was blocked, the response may already be in
+        // the socket.
         this.#deadlines.remove(due);
         due.deadline = now + GRACE_MS;
         this.#deadlines.add(due);

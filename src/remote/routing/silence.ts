@@ -1,14 +1,17 @@
 /**
- * Notices that a link is dead although nothing has closed it. The member may hang, or its machine
- * or the network may be gone. The silence is measured by counting the checks of a timer, and not by
- * the clock. So a time in which the application was blocked does not count against the member.
+ * Detects a connection that is dead but not closed, because the member hangs or its machine or the
+ * network is down. Silence is measured in timer ticks rather than by the clock, so that time during
+ * which the application was blocked does not count against the member.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { MemberLink } from "./link.ts";
 
-/** The link is checked this many times within `silenceMsMax` or `connectTimeoutMs`, if shorter. */
+/** Number of checks per `silenceMsMax` or `connectTimeoutMs`, whichever is shorter. */
 const LOOKS = 10;
-/** While calls wait, a ping may take this part of the connect timeout. The rest is for the next link. */
+/**
+ * Fraction of the connect timeout that a ping may take while calls are waiting. The rest is left
+ * for the next connection.
+ */
 const PING_SHARE = 0.6;
 
 export interface SilenceOptions {
@@ -17,7 +20,10 @@ export interface SilenceOptions {
   readonly connectTimeoutMs: number;
 }
 
-/** `isAwaited` tells whether calls wait for the link. Returns the function that ends the watching. */
+/**
+ * `isAwaited` returns whether calls are waiting on the connection. Returns a function that stops
+ * monitoring.
+ */
 export function watchSilence(
   link: MemberLink,
   options: SilenceOptions,
@@ -38,7 +44,8 @@ export function watchSilence(
     if (silentMs + lookMs >= silenceMsMax || (isPinged && isAwaited() && sincePingMs >= connectTimeoutMs * PING_SHARE))
       return onDead();
     timer = clock.setTimer(lookMs, look);
-    // An etcd tells its leader only when it is asked. So pings also leave while answers come.
+    // etcd reports its leader only on request, so ping periodically even while responses are
+    // arriving.
     const isDue = sincePingMs >= silenceMsMax / 3 || !link.status.ready || (silentMs > 0 && isAwaited());
     if (isPinged || !isDue) return;
     isPinged = true;

@@ -1,4 +1,4 @@
-/** Gives the tests of connect() the real etcds on this machine, clients and relays. */
+/** Helpers for connect() tests: the installed etcd servers, clients and relays. */
 import { connect, type Client, type ConnectOptions, type Watch, type WatchBatch } from "../../index.ts";
 import { ETCDS, type Ending } from "../../server/test/wire.ts";
 import { Relay } from "../../transport/test/relay.ts";
@@ -11,7 +11,7 @@ export const TESTED_ETCDS: readonly { readonly version: string; readonly program
   ...(ETCD_3_6 === undefined ? [] : [{ version: "3.6", program: ETCD_3_6 }]),
 ];
 
-/** With these flags an etcd is ready soon, and grants leases of one second. */
+/** Flags that make etcd start quickly and grant one-second leases. */
 export const QUICK_ETCD: readonly string[] = ["--heartbeat-interval", "20", "--election-timeout", "200"];
 
 export async function connected(context: Ending, options: ConnectOptions | string): Promise<Client> {
@@ -20,14 +20,14 @@ export async function connected(context: Ending, options: ConnectOptions | strin
   return client;
 }
 
-/** Returns a relay to the address, and the relay's own address. It ends with the test. */
+/** Returns a relay to `target`, and the relay's own address. It closes when the test ends. */
 export async function relayed(context: Ending, target: string): Promise<{ readonly relay: Relay; readonly address: string }> {
   const relay = new Relay(target);
   context.after(() => relay.close());
   return { relay, address: await relay.listen() };
 }
 
-/** Returns a function that resolves with the next batch of the watch that is no progress. */
+/** Returns a function that resolves with the watch's next non-progress batch. */
 export function batchesOf(watch: Watch): () => Promise<WatchBatch> {
   const batches = watch[Symbol.asyncIterator]();
   return async () => {
@@ -38,7 +38,7 @@ export function batchesOf(watch: Watch): () => Promise<WatchBatch> {
   };
 }
 
-/** Blocks this thread, as an application does that computes. */
+/** Blocks this thread, like a CPU-bound application. */
 export function block(ms: number): void {
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }

@@ -1,6 +1,6 @@
 /**
- * Remote clients count on one key and watch it, while their answers get lost and members crash or
- * hang. Each call must get a number of its own, and each watch must see every number once.
+ * Remote clients increment and watch one key while responses are lost and members crash or hang.
+ * Each call must get a distinct number, and each watch must see every number once.
  */
 import assert from "node:assert/strict";
 import type { Client } from "../../index.ts";
@@ -10,7 +10,7 @@ import { createTestCluster, type TestCluster } from "../../testing/test-cluster.
 const NODES = ["n1", "n2", "n3"];
 const FAULTS = 4;
 
-/** Rejects if a promise is broken. Resolves with the number of connections that were made. */
+/** Rejects if a guarantee is violated. Resolves with the number of connections made. */
 export async function simulate(seed: number): Promise<number> {
   const cluster = await createTestCluster({ seed });
   const random = new SimRandom(seed);
@@ -58,7 +58,7 @@ async function watchToTheEnd(client: Client): Promise<readonly number[]> {
 async function disturb(cluster: TestCluster, random: SimRandom, round: number): Promise<void> {
   await cluster.clock.sleep(random.between(100, 1_000));
   const { name } = await cluster.leader();
-  // The leader still gets the client's writes and applies them, but the client never hears of it.
+  // The leader still receives and applies the client's writes, but its responses never arrive.
   cluster.link(name, random.pick(["c1", "c2"]), "cut");
   cluster.link(random.pick(["c1", "c2"]), random.pick(NODES), { delayMs: random.between(1, 300), lossRate: 0.2 });
   await cluster.clock.sleep(random.between(0, 600));

@@ -6,7 +6,7 @@ import { Servers } from "../../server/test/servers.ts";
 import { batchesOf, connected, QUICK_ETCD } from "./clients.ts";
 import type { TestContext } from "node:test";
 
-/** `program` is the path of an etcd, or "ours". */
+/** `program` is the path of an etcd binary, or "ours". */
 export async function checkFailover(context: TestContext, program: string): Promise<void> {
   const servers = await Servers.start(context, program, 3, { flags: () => QUICK_ETCD });
   let linked = -1;
@@ -33,7 +33,7 @@ export async function checkFailover(context: TestContext, program: string): Prom
   const write = async (): Promise<void> => {
     while (!isOver) {
       const key = `k${made++}`;
-      // Only against etcd may a caller notice a failover.
+      // A failover may be visible to callers only with etcd.
       const failed = (error: unknown): void => assert.ok(program !== "ours" && EngineError.is(error), String(error));
       await client.put(key, "").then(() => acknowledged.push(key), failed);
     }

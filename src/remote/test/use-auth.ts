@@ -1,9 +1,9 @@
-/** Exercises `client.auth`, against this server and against etcd. */
+/** Exercises `client.auth` against this server and against etcd. */
 import assert from "node:assert/strict";
 import { connect, type Client } from "../../index.ts";
 import { APP_LOGIN } from "./users.ts";
 
-/** Makes every call of `client.auth`. The client has root's password, and auth is off at first. */
+/** Calls every `client.auth` method. The client has root's password, and auth starts out disabled. */
 export async function useAuth({ auth }: Client, endpoints: readonly string[]): Promise<void> {
   await assert.rejects(auth.enable(), { code: "REFUSED", message: /no user "root"/ });
   await auth.addRole({ name: "root" });

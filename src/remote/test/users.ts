@@ -1,4 +1,4 @@
-/** Starts a server in this process whose auth is on, for the tests of connect(). */
+/** Starts an in-process server with auth enabled, for connect() tests. */
 import { createNodeRandom } from "../../host/node-random.ts";
 import { AuthCalls } from "../../client/auth/auth-calls.ts";
 import { hashPassword } from "../../client/auth/passwords.ts";

@@ -1,8 +1,8 @@
 /**
- * Measures the speed of this gRPC stack beside @grpc/grpc-js and node:http2, as ratios of rates in
- * the same run. Each server is a process of its own. The load comes from h2load if it is
- * installed, else from our client. The servers take turns in each round, and the result is the
- * median of the rounds' ratios.
+ * Benchmarks this gRPC stack against @grpc/grpc-js and node:http2, reporting throughput ratios
+ * within a single run. Each server runs in its own process. Load comes from h2load if it is
+ * installed, and from our client otherwise. The servers alternate within each round, and the result
+ * is the median of the per-round ratios.
  *
  *   node dist/rpc/bench/bench.js [rounds] [seconds per measurement]
  */
@@ -57,8 +57,8 @@ function h2load(server: Server, path: string, connections: number, streams: numb
 }
 
 /**
- * Makes calls with our client, `streams` at the same time on each connection, and returns calls
- * per second.
+ * Generates load with our client, `streams` concurrent calls per connection, and returns calls per
+ * second.
  */
 async function ourLoad(server: Server, connections: number, streams: number, durationMs: number): Promise<number> {
   const clients = Array.from({ length: connections }, () => new RpcClient({ endpoints: [`127.0.0.1:${server.port}`] }));
@@ -121,10 +121,7 @@ async function streamRate(server: Server): Promise<number> {
   return (messages / (performance.now() - startMs)) * 1000;
 }
 
-/**
- * Returns the memory for each of many idle connections, in bytes: in the heap, and in the whole
- * process.
- */
+/** Returns the memory per idle connection, in bytes, both on the heap and resident. */
 async function idleMemory(server: Server, count: number): Promise<{ readonly used: number; readonly rss: number }> {
   const ask = async (): Promise<{ used: number; rss: number }> => {
     const answer = message<{ used: number; rss: number }>(server.child);
@@ -150,7 +147,6 @@ function median(values: readonly number[]): number {
   return sorted[Math.floor(sorted.length / 2)] ?? Number.NaN;
 }
 
-/** Writes a line of the result. */
 function print(line: string): void {
   process.stdout.write(`${line}\n`);
 }
@@ -180,7 +176,7 @@ for (const name of SERVERS) servers.set(name, await startServer(name));
 for (let round = 0; round <= rounds; round++) {
   const measure = async (to: Row, name: ServerName, rate: Promise<number>): Promise<void> => {
     const found = await rate;
-    // The first round is only a warm-up.
+    // Discard the warm-up round.
     if (round > 0) (name === "ours" ? to.ours : to.others.get(name)!.rates).push(found);
   };
   for (const name of SERVERS) {

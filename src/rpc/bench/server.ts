@@ -1,7 +1,7 @@
 /**
- * A process that serves an empty unary method and a stream of 64-byte messages, with our stack,
- * with grpc-js or with node:http2. The benchmark starts it. The process reports its port, and its
- * memory when it is asked.
+ * The benchmark's server process. It serves an empty unary method and a stream of 64-byte messages,
+ * using our stack, grpc-js or node:http2. It reports its port at startup and its memory usage on
+ * request.
  */
 import * as http2 from "node:http2";
 import type { AddressInfo } from "node:net";
@@ -9,22 +9,20 @@ import * as grpc from "@grpc/grpc-js";
 import type { Method } from "../grpc/method.ts";
 import { ListeningServer } from "../test/listening-server.ts";
 
-/** The path of the method that answers an empty message with an empty message. */
+/** A unary method with an empty request and response. */
 export const EMPTY_PATH = "/bench.Bench/Empty";
-/** The path of the method that answers with `STREAM_MESSAGES` messages of 64 bytes. */
+/** A method that streams `STREAM_MESSAGES` messages of 64 bytes. */
 export const STREAM_PATH = "/bench.Bench/Stream";
-/** The number of messages in one stream. */
 export const STREAM_MESSAGES = 200_000;
 
-/** The implementations that can serve. */
+/** The server implementations under test. */
 export const SERVERS = ["ours", "grpc-js", "node-http2"] as const;
-/** The name of one of these implementations. */
 export type ServerName = (typeof SERVERS)[number];
 
 const EMPTY = new Uint8Array(0);
 const MESSAGE: Buffer = Buffer.alloc(64, 7);
 
-/** The method as our stack needs it. */
+/** The method descriptor for our stack. */
 export function emptyMethod(): Method<Uint8Array, Uint8Array, "unary"> {
   const same = (bytes: Uint8Array): Uint8Array => bytes;
   return {

@@ -1,6 +1,6 @@
 /**
- * Makes many calls and many connections. Afterwards the memory must be as it was before. Client
- * and server share the process, so a leak in either shows.
+ * A soak test: after many calls and connections, memory usage must return to its baseline. Client
+ * and server share the process, so a leak in either is detected.
  *
  *   node --expose-gc dist/rpc/bench/soak.js [calls] [connections]
  *
@@ -12,12 +12,12 @@ import { emptyMethod } from "./server.ts";
 
 const calls = Number(process.argv[2] ?? 1_000_000);
 const connections = Number(process.argv[3] ?? 10_000);
-/** How much the heap may grow, because of compiled code and pools. */
+/** Allowed heap growth, for compiled code and pools. */
 const GROWTH_BYTES_MAX = 6_000_000;
 
 /**
- * Returns the size of heap and buffers after full collections. Buffers are freed a little later,
- * so the lowest of several readings is used.
+ * Returns heap plus buffer memory after full GCs. Buffers are freed with a delay, so the lowest of
+ * several readings is used.
  */
 async function memoryInUse(): Promise<number> {
   const collect = (globalThis as { gc?: () => void }).gc;
@@ -32,7 +32,6 @@ async function memoryInUse(): Promise<number> {
   return least;
 }
 
-/** Writes a line of the result. */
 function print(line: string): void {
   process.stdout.write(`${line}\n`);
 }
@@ -47,8 +46,8 @@ server.add(stream, async (call) => {
 const port = await server.listen();
 
 /**
- * One call in 50 is a stream, and one in 50 is cancelled or exceeds its deadline. These must not
- * leave any memory behind either.
+ * One call in 50 is a stream, and one in 50 is canceled or exceeds its deadline, since those must
+ * not leak either.
  */
 async function callMany(client: RpcClient, count: number): Promise<void> {
   let left = count;
@@ -80,7 +79,7 @@ async function connectMany(count: number): Promise<void> {
     const client = new RpcClient({ endpoints: [`127.0.0.1:${port}`] });
     open.push(client);
     await client.unary(method, new Uint8Array(5));
-    // A thousand connections are open at the same time and are then closed together.
+    // Connections are closed in batches of a thousand.
     if (open.length === 1000) await Promise.all(open.splice(0).map((one) => one.close()));
   }
   await Promise.all(open.map((one) => one.close()));

@@ -1,4 +1,4 @@
-/** Reads the text of an endpoint, such as "https://db-1:2379", and keeps its address. */
+/** Parses endpoint addresses such as "https://db-1:2379". */
 
 /** The address to connect to. */
 export interface EndpointAddress {
@@ -9,13 +9,13 @@ export interface EndpointAddress {
   /** The path of a Unix socket. If it is set, host and port are not used. */
   readonly path: string | undefined;
   readonly isTls: boolean;
-  /** The value that is sent as :authority. */
+  /** The :authority pseudo-header. */
   readonly authority: string;
 }
 
 /**
- * Reads the address of an endpoint; see `RpcClientOptions.endpoints` for the forms. Throws
- * TypeError for any other text.
+ * Parses an endpoint; see `RpcClientOptions.endpoints` for the accepted forms. Throws TypeError for
+ * anything else.
  */
 export function parseEndpoint(text: string, isTlsGiven: boolean): EndpointAddress {
   const unix = /^unix(s?):(?:\/\/)?(.+)$/s.exec(text);
@@ -28,7 +28,7 @@ export function parseEndpoint(text: string, isTlsGiven: boolean): EndpointAddres
   const parts = /^(\[[0-9a-fA-F:.]+(?:%[\w.-]+)?\]|[^:/@[\]\s]+)(?::([0-9]{1,5}))?$/.exec(url?.[2] ?? text);
   const port = Number(parts?.[2] ?? (url === null ? 0 : isTls ? 443 : 80));
   if (parts === null || port < 1 || port > 65_535) {
-    // The text is not shown, because errors end up in logs.
+    // Do not echo possible credentials, because errors end up in logs.
     if (text.includes("@")) throw new TypeError("an endpoint cannot have a user or a password; give them in an option");
     throw new TypeError(
       `not an endpoint: ${JSON.stringify(text)}; write "host:port", "https://host:port", "[::1]:port" or "unix:/path"`,

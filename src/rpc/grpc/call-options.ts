@@ -1,33 +1,29 @@
-/** The options of a client's call, and what a call needs from its client. */
+/** Client call options, and the interface between a call and its client. */
 import type { MemoryBudget } from "../http2/memory-budget.ts";
 import type { ClientCall } from "./client-call.ts";
 
-/** The options of a call. */
 export interface RpcCallOptions {
   /**
-   * The time after which the call fails with DEADLINE_EXCEEDED. The server is told of it. If it is
-   * 0 or less, the call fails at once. Default: no limit.
+   * Timeout after which the call fails with DEADLINE_EXCEEDED. It is propagated to the server. If
+   * zero or negative, the call fails immediately. Default: none.
    */
   readonly timeoutMs?: number;
-  /**
-   * Aborting this signal cancels the call. It fails with CANCELLED, and the signal's reason is the
-   * cause.
-   */
+  /** Aborting this signal fails the call with CANCELLED, with the signal's reason as the cause. */
   readonly signal?: AbortSignal;
-  /** Further headers of the request: a name in lower case, its value, the next name, and so on. */
+  /** Extra request headers, as a flat list of alternating lowercase names and values. */
   readonly headers?: readonly string[];
 }
 
-/** A call reaches its client through this interface. */
+/** A call's interface to its client. */
 export interface CallOwner {
   readonly messageBytesMax: number;
-  /** Counts the requests that wait for a connection. */
+  /** Budget for requests that are waiting for a connection. */
   readonly sendMemory: MemoryBudget;
-  /** Finds a connection for the call, now or later. */
+  /** Assigns the call to a connection, now or later. */
   dispatch(call: AnyClientCall): void;
-  /** Tells the client that the call has a result. */
+  /** Notifies the client that the call has settled. */
   onSettled(call: AnyClientCall): void;
 }
 
-/** A call of any method, for code that does not depend on the types of messages. */
+/** A call of any method, for code that does not depend on message types. */
 export type AnyClientCall = ClientCall<any, any>;

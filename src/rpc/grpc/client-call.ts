@@ -1,7 +1,7 @@
 /**
- * A call, as the client sees it. It waits for a connection, uses one stream, and has one result:
- * the status from the server, or an earlier error. If the server has promised that it did not
- * process the request, the call is sent again, on another connection if there is one.
+ * The client side of a gRPC call. It waits for a connection, uses one stream, and settles once,
+ * with the server's status or an earlier error. If the server guarantees that it did not process
+ * the request, the call is retried transparently, on another connection if there is one.
  */
 import { bytesOf, MessageReader, WAITING_MESSAGE_BYTES, writeMessage, type MessageSink } from "./message-framing.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
@@ -17,17 +17,17 @@ import { errorOfHead, responseHeadOf } from "./response-head.ts";
 import { errorOfReset, RpcError, GrpcStatus, statusOfHttp } from "./status.ts";
 import { formatTimeout } from "./timeout.ts";
 
-/** How many times a call can be sent. */
+/** Maximum number of attempts per call. */
 const ATTEMPTS_MAX = 4;
 
 /**
- * A call in progress. Read a stream of responses by iterating over the call. Write a stream of
- * requests with `send`.
+ * A call in progress. Iterate over it to read a response stream, and use `send` to write a request
+ * stream.
  */
 export class ClientCall<Request, Response> implements StreamListener, MessageSink, Expiring, AsyncIterable<Response> {
   deadlineAtMs: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
-  /** It is true while the call is in the client's queue for a connection. */
+  /** Whether the call is queued for a connection. */
   isWaiting = false;
   readonly method: Method<Request, Response>;
   readonly options: RpcCallOptions | undefined;
@@ -38,17 +38,17 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   #isSettled = false;
   #error: RpcError | undefined = undefined;
   /**
-   * Encoded requests that wait for the stream. If there is only one request, it is kept in case
-   * the call has to be sent again.
+   * Encoded requests waiting for the stream. A single request is retained in case the call must be
+   * retried.
    */
   #early: Uint8Array[] = [];
   #earlyBytes = 0;
   /**
-   * How many of these bytes count in the client's memory. It is all of them while the call waits
-   * for a connection, and none afterwards.
+   * How many of those bytes are charged to the client's budget: all while the call waits for a
+   * connection, and none afterwards.
    */
   #earlyHeld = 0;
-  /** The budget for messages that wait to be read, and how many bytes of this call count in it. */
+  /** The budget for unread messages, and how many bytes this call holds in it. */
   #memory: MemoryBudget | undefined = undefined;
   #held = 0;
   #requestEnded = false;
@@ -61,7 +61,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   #reject: ((error: RpcError) => void) | undefined = undefined;
   #onAbort: (() => void) | undefined = undefined;
 
-  /** The client makes this object. Throws RangeError for a timeout that is not a number. */
+  /** Created by the client. Throws RangeError if the timeout is NaN. */
   constructor(owner: CallOwner, method: Method<Request, Response>, options: RpcCallOptions | undefined) {
     if (Number.isNaN(options?.timeoutMs)) throw new RangeError("timeoutMs must be a number");
     this.#owner = owner;
@@ -71,7 +71,8 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       this.#inbox = new MessageQueue(
         (windowBytes, messageBytes) => {
           this.#stream?.consumed(windowBytes);
-          // After the end of the call, unread messages belong to the caller and are not counted.
+          // Once the call has ended, unread messages belong to the caller and are no longer
+          // counted.
           if (this.#held === 0) return;
           this.#held -= messageBytes;
           this.#memory!.give(messageBytes);
@@ -93,34 +94,32 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     }
   }
 
-  /** Tells whether the call has a result, which may be an error. */
+  /** Whether the call has settled, successfully or not. */
   get isSettled(): boolean {
     return this.#isSettled;
   }
 
   /**
-   * Sends a request message. After the end of the call (see `isSettled`) it does nothing. It throws
-   * what the encoder throws.
+   * Sends a request message. A no-op once the call has ended (see `isSettled`). Encoder errors are
+   * thrown.
    */
   send(message: Request): void {
     if (!this.#isSettled && !this.#requestEnded) this.#write(this.method.encodeRequest(message), false);
   }
 
-  /** Ends the request. */
+  /** Half-closes the call. */
   end(): void {
     if (this.#requestEnded) return;
     this.#requestEnded = true;
     this.#stream?.end();
   }
 
-  /** Cancels the call, which then fails with CANCELLED. The server is told. */
+  /** Cancels the call, which fails with CANCELLED, and notifies the server. */
   cancel(): void {
     this.#settle(new RpcError(GrpcStatus.CANCELLED, "the call was cancelled", { mayHaveRun: this.#stream !== undefined }));
   }
 
-  /**
-   * Returns the response of a unary method. Rejects with an RpcError. It can be called only once.
-   */
+  /** Returns the response of a unary method. Rejects with an RpcError. May be called only once. */
   response(): Promise<Response> {
     return new Promise((resolve, reject) => {
       if (this.#error !== undefined) {
@@ -135,20 +134,20 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
   }
 
   /**
-   * Returns the responses. They can be read only once. The iteration ends if the server ends with
-   * OK, else it throws the RpcError. Leaving the loop early cancels the call.
+   * Iterates over the responses, which can be read only once. The iteration completes if the status
+   * is OK, and otherwise throws the RpcError. Leaving the loop early cancels the call.
    */
   [Symbol.asyncIterator](): AsyncIterator<Response, undefined> {
     if (this.#inbox === undefined) throw new Error("the response of this method is not a stream");
     return this.#inbox;
   }
 
-  /** Sends the request of a method that has exactly one. */
+  /** Sends the request of a single-request method. */
   sendOnly(message: Request): void {
     this.#write(this.method.encodeRequest(message), true);
   }
 
-  /** Opens the stream, on a connection that has room. */
+  /** Opens the stream on a connection that has capacity. */
   start(connection: ClientConnection): void {
     this.#attempts++;
     const hasDeadline = this.deadlineAtMs !== Number.POSITIVE_INFINITY;
@@ -172,7 +171,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     this.#earlyBytes = 0;
   }
 
-  /** Ends the call with an error, either before it was sent or because its connection is lost. */
+  /** Fails the call, either before it was sent or because its connection was lost. */
   fail(error: RpcError): void {
     this.#settle(error);
   }
@@ -181,7 +180,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (this.#isSettled) return;
     const head = responseHeadOf(block);
     if (end) {
-      // An error remains an error, even if its trailers are incomplete. An OK with incomplete
+      // An error status stands even if its trailers are truncated, but an OK with truncated
       // trailers becomes an error.
       if (block.oversized && head.status <= 0) {
         this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "the response's trailers are larger than the limit"));
@@ -246,7 +245,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     return this.#hold(bytes.length);
   }
 
-  /** Counts a message that waits to be read, or that waits for the end of its call. */
+  /** Charges the budget for a message that is waiting to be read or for its call to end. */
   #hold(bytes: number): boolean {
     if (this.#memory!.take(bytes)) {
       this.#held += bytes;
@@ -328,8 +327,8 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (this.#onAbort !== undefined) this.options?.signal?.removeEventListener("abort", this.#onAbort);
     const stream = this.#stream;
     if (stream !== undefined && !stream.isClosed && !(stream.localEnded && stream.remoteEnded)) {
-      // The server has sent its trailers, so the rest of the request is useless. NO_ERROR would be
-      // correct too, but peers know CANCEL better.
+      // The server has sent its trailers, so the rest of the request is moot. NO_ERROR would also
+      // be correct, but peers handle CANCEL better.
       stream.reset(Http2ErrorCode.CANCEL);
     }
     this.#reader?.release();

@@ -1,7 +1,4 @@
-/**
- * One connection of the gRPC client: how it is opened, the heads of requests that it sends again
- * and again, and the memory of its calls.
- */
+/** One gRPC client connection: its setup, its cached request headers and the memory budget of its calls. */
 import { connect as connectTcp, isIP, type Socket } from "node:net";
 import { connect as connectTls, type ConnectionOptions, type TLSSocket } from "node:tls";
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
@@ -14,11 +11,11 @@ import type { Turn } from "../http2/turn-end-writes.ts";
 import type { EndpointAddress } from "./address.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
 
-/** The largest number of templates for one connection. A service has fewer methods. */
+/** Maximum number of header templates per connection, more than a service has methods. */
 const TEMPLATES_MAX = 1024;
 const USER_AGENT = "grpc-typescript/1.0";
 
-/** The settings that all connections of a client share. */
+/** Settings shared by all connections of a client. */
 export interface ConnectionSettings {
   readonly limits: Http2Limits;
   readonly turn: Turn;
@@ -31,17 +28,17 @@ export interface ConnectionSettings {
 
 /** The events that a connection reports to its endpoint. */
 export interface ClientConnectionEvents {
-  /** Called once, when the server's settings have arrived. Calls may start from now on. */
+  /** Called once, when the server's SETTINGS have arrived and calls may start. */
   onReady(): void;
   /** Called when the server accepts no further calls on this connection. */
   onGoaway(code: number, reason: string): void;
-  /** Called when a call has ended, so that there may be room for another. */
+  /** Called when a call has ended, which may free capacity for another. */
   onRoom(): void;
   /** Called once, when the connection has ended or could not be opened. */
   onEnd(error: Error | undefined): void;
 }
 
-/** A connection of the client, from the first attempt to its end. */
+/** A client connection, from dialing to close. */
 export class ClientConnection {
   readonly memory: MemoryBudget;
   readonly #address: EndpointAddress;
@@ -56,7 +53,7 @@ export class ClientConnection {
   #isEnded = false;
 
   /**
-   * Begins to connect. `keepaliveTimeMs` replaces the value in the limits, because a server may
+   * Starts connecting. `keepaliveTimeMs` overrides the value in the limits, because a server may
    * ask for fewer pings.
    */
   constructor(address: EndpointAddress, settings: ConnectionSettings, keepaliveTimeMs: number, events: ClientConnectionEvents) {
@@ -86,12 +83,12 @@ export class ClientConnection {
     if (!settings.keepsAlive) for (const handle of [this.#socket, this.#timer]) handle.unref();
   }
 
-  /** The HTTP/2 connection. It exists only after onReady. */
+  /** The HTTP/2 connection. Available only after onReady. */
   get http2(): Http2Connection {
     return this.#connection!;
   }
 
-  /** Tells whether the server has answered a call. */
+  /** Whether the server has responded to any call. */
   get hasAnswered(): boolean {
     return this.#connection !== undefined && this.#connection.hasAnswered;
   }
@@ -100,12 +97,12 @@ export class ClientConnection {
     return this.#socket.bytesRead;
   }
 
-  /** Tells whether a call can start now. */
+  /** Whether a call can start now. */
   get hasRoom(): boolean {
     return this.#isReady && this.#connection!.hasRoom && !this.#connection!.sender.isCongested;
   }
 
-  /** Returns the part of a method's request head that is the same for all calls. */
+  /** Returns the request headers that are common to all calls of a method. */
   headOf(path: string): HeaderTemplate {
     let template = this.#templates.get(path);
     if (template === undefined) {
@@ -127,7 +124,7 @@ export class ClientConnection {
     this.#clock?.check(nowMs);
   }
 
-  /** Closes the connection and ends all its calls now. */
+  /** Closes the connection and ends all its calls immediately. */
   close(reason: string): void {
     if (this.#connection === undefined) this.#onEnd(undefined);
     else this.#connection.close(Http2ErrorCode.NO_ERROR, reason);
@@ -181,7 +178,7 @@ export class ClientConnection {
       error = new Error(`${reason} (${error.message})`, { cause: error });
     }
     if (this.#connection === undefined) {
-      // Errors after the end concern nobody. Without a listener, Node.js would throw them.
+      // Ignore late errors, which Node.js would throw if there were no listener.
       this.#socket.on("error", () => {});
       this.#socket.destroy();
     } else if (!this.#isReady) {

@@ -1,6 +1,6 @@
 /**
- * Tests the client's connections: endpoints, failures, pauses, closing, TLS, and other protocols
- * on a gRPC port.
+ * Tests client connections: endpoints, failures, backoff, closing, TLS, and other protocols on a
+ * gRPC port.
  */
 import assert from "node:assert/strict";
 import { createServer as createHttp1Server, request as httpRequest } from "node:http";
@@ -25,7 +25,7 @@ import { until } from "../../host/test/until.ts";
 const EMPTY = new Uint8Array(0);
 const { headers, rstStream, goaway } = FrameType;
 
-test("Without a server, calls fail at once, and they work soon after the server has started", async (context) => {
+test("calls fail fast without a server, and succeed soon after it starts", async (context) => {
   const port = await deadPort();
   const client = startClient(context, port);
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: false });
@@ -35,7 +35,7 @@ test("Without a server, calls fail at once, and they work soon after the server 
   await untilReady(client);
 });
 
-test("A client uses the next endpoint when one is down, and works again when the server returns", async (context) => {
+test("a client uses the next endpoint when one is down, and recovers when the server returns", async (context) => {
   const { server, port } = await startServer(context);
   const client = startClient(context, port, {
     endpoints: [`127.0.0.1:${await deadPort()}`, `http://127.0.0.1:${port}`],
@@ -49,7 +49,7 @@ test("A client uses the next endpoint when one is down, and works again when the
   await untilReady(client);
 });
 
-test("An endpoint that does not answer delays a call by some tenths of a second, not by connectTimeoutMs", async (context) => {
+test("an unresponsive endpoint delays a call by a few tenths of a second, not by connectTimeoutMs", async (context) => {
   const silent = createServer(() => {});
   const silentPort = await listen(context, silent);
   const { port } = await startServer(context);
@@ -58,12 +58,12 @@ test("An endpoint that does not answer delays a call by some tenths of a second,
     connectTimeoutMs: 60_000,
   });
   assert.equal((await client.unary(Echo, EMPTY)).length, 0);
-  // The slower attempt is stopped.
+  // The slower attempt is canceled.
   await until(() => client.connections === 1);
   assert.equal((await client.unary(Echo, EMPTY)).length, 0);
 });
 
-test("Calls beyond the server's streams wait for room, up to a limit", async (context) => {
+test("calls beyond the server's stream limit are queued, up to a limit", async (context) => {
   const { server, port } = await startServer(context, { limits: { concurrentStreamsMax: 3 } });
   const client = startClient(context, port);
   await client.unary(Echo, EMPTY);
@@ -76,7 +76,7 @@ test("Calls beyond the server's streams wait for room, up to a limit", async (co
   await until(() => server.runningCalls === 0);
 });
 
-test("A call is sent again only if the server has promised not to have processed it", async (context) => {
+test("a call is retried only if the server guarantees that it was not processed", async (context) => {
   let attempts = 0;
   const port = await startRawServer(context, (peer) => {
     void (async () => {
@@ -92,20 +92,20 @@ test("A call is sent again only if the server has promised not to have processed
   const client = startClient(context, port);
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.INTERNAL, mayHaveRun: true });
   assert.equal(attempts, 3);
-  // The server refuses every time, so the client gives up after some attempts.
+  // The server refuses the stream every time, so the client stops after a few attempts.
   attempts = -100;
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: false });
   assert.equal(attempts, -96);
 });
 
-test("After a GOAWAY, calls beyond its last stream are sent again on a new connection, and others finish", async (context) => {
+test("after a GOAWAY, calls beyond its last stream are retried on a new connection, and the others finish", async (context) => {
   const { port: livePort } = await startServer(context);
   let peers = 0;
   const port = await startRawServer(context, (peer) => {
     peers++;
     void (async () => {
       const first = await peer.next((found) => found.type === headers && found.streamId === 3);
-      // The second connection receives one call and then ends.
+      // The second connection receives one call and then closes.
       if (first === undefined) return;
       peer.send(frame(goaway, 0, 0, Buffer.concat([number32(1), number32(0)])));
       const block = peer.block(
@@ -125,16 +125,16 @@ test("After a GOAWAY, calls beyond its last stream are sent again on a new conne
   const controller = new AbortController();
   const calls = [client.unary(Echo, Buffer.from("a")), client.unary(Echo, Buffer.from("b"), { signal: controller.signal })];
   await assert.rejects(calls[0]!, { code: 9, message: "served" });
-  // The second call goes to the first endpoint again, whose new connection never answers.
+  // The second call returns to the first endpoint, whose new connection never responds.
   await until(() => peers === 2);
   controller.abort();
   await assert.rejects(calls[1]!, { code: GrpcStatus.CANCELLED });
 });
 
-test("A lost connection fails its calls with UNAVAILABLE, and the next call has a new one", async (context) => {
+test("a lost connection fails its calls with UNAVAILABLE, and the next call opens a new one", async (context) => {
   const { server, port } = await startServer(context);
   const sockets: Socket[] = [];
-  // This proxy can break the connection.
+  // A proxy that can break the connection.
   const proxy = createServer((socket) => {
     const onward = connect(port, "127.0.0.1");
     sockets.push(socket);
@@ -157,13 +157,13 @@ test("A lost connection fails its calls with UNAVAILABLE, and the next call has 
   await until(() => server.runningCalls === 0);
 });
 
-test("A client's keepalive finds a server that has vanished", async (context) => {
+test("client keepalive detects a vanished server", async (context) => {
   const port = await startRawServer(context, () => {});
   const client = startClient(context, port, { limits: { keepaliveTimeMs: 40, keepaliveTimeoutMs: 40 } });
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE });
 });
 
-test("A server's limit of streams and its windows are obeyed, also when they change", async (context) => {
+test("the server's stream limit and windows are respected, even when they change", async (context) => {
   let open = 0;
   let openMax = 0;
   const port = await startRawServer(
@@ -208,7 +208,7 @@ test("TLS with ALPN, with and without a client certificate", async (context) => 
   await assert.rejects(clear.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE });
 });
 
-/** Calls until a call works. A client pauses before it tries a lost endpoint again. */
+/** Retries until a call succeeds, because a client backs off before redialing a lost endpoint. */
 async function untilReady(client: RpcClient): Promise<void> {
   let isReady = false;
   await until(() => {
@@ -261,7 +261,7 @@ for (const tls of [undefined, { cert: CERTIFICATE, key: KEY }]) {
   });
 }
 
-test("A plain HTTP/2 response can be a stream, and reports when its client has left", async (context) => {
+test("a plain HTTP/2 response can be streamed, and reports when its client disconnects", async (context) => {
   let cancelled = 0;
   const { port } = await startServer(context, {
     messageBytesMax: 1000,
@@ -291,7 +291,7 @@ test("A plain HTTP/2 response can be a stream, and reports when its client has l
   assert.equal(status, 413);
 });
 
-test("A Unix socket serves as well as a port", async (context) => {
+test("a Unix socket works like a port", async (context) => {
   const directory = mkdtempSync(join(tmpdir(), "rpc-"));
   context.after(() => rmSync(directory, { recursive: true }));
   const path = join(directory, "socket");
@@ -302,14 +302,14 @@ test("A Unix socket serves as well as a port", async (context) => {
   assert.equal((await client.unary(Echo, Buffer.alloc(5))).length, 5);
 });
 
-test("Invalid endpoints are refused", () => {
+test("invalid endpoints are rejected", () => {
   for (const endpoint of ["", "host", "host:0", "host:99999", "ftp://x:1", "a b:1"])
     assert.throws(() => new RpcClient({ endpoints: [endpoint] }), TypeError, endpoint);
   assert.throws(() => new RpcClient({ endpoints: [] }), TypeError);
   assert.throws(() => new RpcClient({ endpoints: ["a:1"], limits: { streamWindowBytes: 1 } }), RangeError);
 });
 
-test("A stream that is never started can still be used and cancelled", async (context) => {
+test("a stream that never starts can still be used and canceled", async (context) => {
   const client = startClient(context, await deadPort());
   const call = client.stream(Count);
   call.send(new Uint8Array(10));

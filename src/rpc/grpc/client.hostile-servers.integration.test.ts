@@ -1,6 +1,6 @@
 /**
- * Tests hostile servers. They may cost the client a call or a connection and a bounded amount of
- * memory, but nothing else.
+ * Tests hostile servers, which may cost the client no more than a call or a connection and a
+ * bounded amount of memory.
  */
 import assert from "node:assert/strict";
 import { createServer } from "node:net";
@@ -90,7 +90,7 @@ function head(peer: RawPeer): Buffer {
 }
 
 for (const [name, code, parts] of HOSTILE) {
-  test(`A server that ${name} fails the call, and nothing else`, async (context) => {
+  test(`a server that ${name} fails only that call`, async (context) => {
     let attempts = 0;
     const port = await startRawServer(context, (peer) => {
       void (async () => {
@@ -101,8 +101,8 @@ for (const [name, code, parts] of HOSTILE) {
     const client = startClient(context, port);
     await assert.rejects(client.unary(Echo, EMPTY, { timeoutMs: 5000 }), (error) => {
       assert.ok(RpcError.is(error));
-      // A broken connection gives UNAVAILABLE or INTERNAL, depending on who broke it. What matters
-      // is that the call ends.
+      // A broken connection yields UNAVAILABLE or INTERNAL, depending on which side broke it. What
+      // matters is that the call ends.
       if (code === GrpcStatus.INTERNAL)
         assert.ok(error.code === GrpcStatus.INTERNAL || error.code === GrpcStatus.UNAVAILABLE, error.message);
       else if (code === GrpcStatus.UNAVAILABLE)
@@ -123,7 +123,7 @@ async function onEachStream(peer: RawPeer, onStream: (streamId: number) => void)
   }
 }
 
-/** Returns a head and this many messages. The call does not end. */
+/** Returns response headers and `count` messages, without ending the call. */
 function unfinished(peer: RawPeer, id: number, messageBytes: number, count: number): Buffer {
   const bytes = Buffer.concat(Array.from({ length: count }, () => grpcMessage(new Uint8Array(messageBytes))));
   const parts = [frame(headers, 4, id, peer.block(":status", "200", "content-type", "application/grpc"))];
@@ -131,7 +131,7 @@ function unfinished(peer: RawPeer, id: number, messageBytes: number, count: numb
   return Buffer.concat(parts);
 }
 
-test("Unread responses count and end their call at connectionMemoryBytesMax", async (context) => {
+test("unread responses count toward connectionMemoryBytesMax and fail their call at the limit", async (context) => {
   const port = await startRawServer(context, (peer) => {
     void onEachStream(peer, (id) => peer.send(unfinished(peer, id, 50_000, 5)));
   });
@@ -139,12 +139,12 @@ test("Unread responses count and end their call at connectionMemoryBytesMax", as
   const call = client.stream(Chat);
   await until(() => call.isSettled);
   await assert.rejects(call[Symbol.asyncIterator]().next(), { code: GrpcStatus.RESOURCE_EXHAUSTED });
-  // The memory was given back, so the next call fails at the same place and not earlier.
+  // The memory was released, so the next call fails at the same point and no earlier.
   const reader = client.stream(Chat)[Symbol.asyncIterator]();
   assert.equal((await reader.next()).value?.length, 50_000);
 });
 
-test("Responses to unary calls count too while their status is missing", async (context) => {
+test("unary responses also count until their status arrives", async (context) => {
   const port = await startRawServer(context, (peer) => {
     void onEachStream(peer, (id) => peer.send(unfinished(peer, id, 200_000, 1)));
   });
@@ -155,7 +155,7 @@ test("Responses to unary calls count too while their status is missing", async (
   for (const call of calls) call.catch(() => {});
 });
 
-test("Late data for a cancelled call is free up to the size of its window, and is charged above that", async (context) => {
+test("late data for a canceled call is free up to its window size, and charged beyond that", async (context) => {
   let flood = (_messages: number): void => {};
   let speakOn: ((id: number) => void) | undefined;
   const port = await startRawServer(context, (peer) => {
@@ -185,20 +185,20 @@ test("Late data for a cancelled call is free up to the size of its window, and i
   await assert.rejects(otherReader.next(), { code: GrpcStatus.RESOURCE_EXHAUSTED });
 });
 
-test("The client pauses when a server accepts and closes its connection for the second time", async (context) => {
+test("the client backs off when a server accepts and closes its connection a second time", async (context) => {
   let connections = 0;
   const onPeer = (peer: RawPeer): void => {
     connections++;
     peer.socket.end();
   };
-  // No streams are allowed, so the call never leaves the client and has to wait again each time.
+  // No streams are allowed, so the call is never sent and is requeued each time.
   const port = await startRawServer(context, onPeer, Http2Setting.maxConcurrentStreams, 0);
   const client = startClient(context, port);
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: false });
   assert.equal(connections, 2);
 });
 
-test("Trailers above the limit turn an OK into an error and leave an error as it is", async (context) => {
+test("oversized trailers turn an OK into an error and leave an error unchanged", async (context) => {
   const port = await startRawServer(context, (peer) => {
     void onEachStream(peer, (id) => {
       peer.send(frame(headers, 4, id, peer.block(":status", "200", "content-type", "application/grpc")));
@@ -211,7 +211,7 @@ test("Trailers above the limit turn an OK into an error and leave an error as it
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.FAILED_PRECONDITION });
 });
 
-test("A server that has begun to answer cannot claim that it did not process the call", async (context) => {
+test("a server that has started responding cannot claim that it did not process the call", async (context) => {
   const port = await startRawServer(context, (peer) => {
     void onEachStream(peer, () => peer.send(head(peer), frame(rstStream, 0, 1, number32(Http2ErrorCode.REFUSED_STREAM))));
   });
@@ -219,7 +219,7 @@ test("A server that has begun to answer cannot claim that it did not process the
   await assert.rejects(client.unary(Echo, EMPTY), { code: GrpcStatus.UNAVAILABLE, mayHaveRun: true });
 });
 
-test("The reason with which a server ends a connection is in the errors of its calls", async (context) => {
+test("a server's reason for closing a connection appears in its calls' errors", async (context) => {
   const port = await startRawServer(context, (peer) => {
     void onEachStream(peer, (id) => {
       const reason = Buffer.from("slower, please");
@@ -235,7 +235,7 @@ test("The reason with which a server ends a connection is in the errors of its c
   });
 });
 
-test("A connection without further stream ids is replaced, and ends with its last call", async (context) => {
+test("a connection that runs out of stream IDs is replaced, and closes after its last call", async (context) => {
   const { port } = await startServer(context);
   let lost = 0;
   let ended = 0;
@@ -279,7 +279,7 @@ test("A connection without further stream ids is replaced, and ends with its las
   assert.equal(endpoint.connection, undefined);
 });
 
-test("A connection fails after connectTimeoutMs if the server sends nothing", async (context) => {
+test("a connection fails after connectTimeoutMs if the server sends nothing", async (context) => {
   const silent = createServer();
   const port = await listen(context, silent);
   const sockets: { destroy(): void }[] = [];

@@ -1,6 +1,6 @@
 /**
- * The gRPC client. It chooses the endpoint for each call and holds the calls that wait for a
- * connection. A connection is opened when calls need it, and many calls share it.
+ * The gRPC client. It picks an endpoint for each call and queues calls that are waiting for a
+ * connection. Connections are opened on demand and multiplex many calls.
  */
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import type { ConnectionOptions } from "node:tls";
@@ -16,14 +16,11 @@ import { MemoryBudget } from "../http2/memory-budget.ts";
 import type { Method } from "./method.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 
-/** The number of calls that may wait for a connection with room. */
+/** Maximum number of calls waiting for a connection with capacity. */
 const WAITING_CALLS_MAX = 100_000;
-/**
- * If an attempt to connect takes longer than this, the next endpoint is tried at the same time.
- */
+/** Delay before the next endpoint is dialed in parallel. */
 const STAGGER_MS = 300;
 
-/** The options of a client. */
 export interface RpcClientOptions {
   /**
    * The endpoints: "host:port", "http://host:port", "https://host:port", "[::1]:port",
@@ -31,28 +28,25 @@ export interface RpcClientOptions {
    * to the first endpoint that can be reached.
    */
   readonly endpoints: readonly string[];
-  /**
-   * The TLS options of node:tls. They apply to https endpoints, and to endpoints without a scheme.
-   */
+  /** Options for node:tls. They apply to https endpoints and to endpoints without a scheme. */
   readonly tls?: ConnectionOptions | undefined;
   readonly limits?: Partial<Http2Limits>;
   /**
-   * The time until the server's settings have arrived, including the look-up of the name and TLS.
+   * Timeout for receiving the server's SETTINGS, including DNS lookup and the TLS handshake.
    * Default: 10,000.
    */
   readonly connectTimeoutMs?: number;
-  /** The size of the largest response message that is accepted. Default: 4 MiB. */
+  /** Maximum response message size. Default: 4 MiB. */
   readonly messageBytesMax?: number;
   /**
-   * The memory for responses that are incomplete or not read yet. There is one bound for each
-   * connection and one for all together. Calls that exceed them fail with RESOURCE_EXHAUSTED.
-   * Defaults: 64 MiB and 256 MiB.
+   * Memory limits for incomplete or unread responses, per connection and in total. Calls that
+   * exceed them fail with RESOURCE_EXHAUSTED. Defaults: 64 MiB and 256 MiB.
    */
   readonly connectionMemoryBytesMax?: number;
   readonly memoryBytesMax?: number;
   /**
-   * The memory for requests that wait for a connection, or that servers do not accept yet. Calls
-   * that exceed it fail with RESOURCE_EXHAUSTED. Default: 512 MiB.
+   * Memory limit for requests that are waiting for a connection or that servers are not accepting
+   * yet. Calls that exceed it fail with RESOURCE_EXHAUSTED. Default: 512 MiB.
    */
   readonly sendMemoryBytesMax?: number;
   /** Called when a connection is lost, or accepts no further calls but completes those in flight (`isDraining`). */
@@ -64,8 +58,8 @@ export interface RpcClientOptions {
 }
 
 /**
- * A gRPC client for one or more endpoints. Calls need no preparation. Call `close` at the end,
- * because open connections keep the process running.
+ * A gRPC client for one or more endpoints, which connects on demand. Call `close` when done,
+ * because open connections keep the process alive.
  */
 export class RpcClient implements CallOwner {
   readonly messageBytesMax: number;
@@ -74,7 +68,7 @@ export class RpcClient implements CallOwner {
   readonly #limits: Http2Limits;
   readonly #deadlines: Deadlines;
   readonly #connections = new Set<ClientConnection>();
-  /** The number of calls that are in progress or waiting. */
+  /** Number of calls in progress or queued. */
   #calls = 0;
   #waiting: AnyClientCall[] = [];
   #waitingFirst = 0;
@@ -121,7 +115,7 @@ export class RpcClient implements CallOwner {
     );
   }
 
-  /** Calls a method with one request and one response. Rejects with an RpcError. */
+  /** Makes a unary call. Rejects with an RpcError. */
   unary<Request, Response>(
     method: Method<Request, Response, "unary">,
     request: Request,
@@ -133,7 +127,7 @@ export class RpcClient implements CallOwner {
     return response;
   }
 
-  /** Calls a method with one request and a stream of responses. */
+  /** Starts a server-streaming call. */
   serverStream<Request, Response>(
     method: Method<Request, Response, "serverStream">,
     request: Request,
@@ -144,7 +138,7 @@ export class RpcClient implements CallOwner {
     return call;
   }
 
-  /** Calls a method with a stream of requests and a stream of responses. */
+  /** Starts a bidirectional streaming call. */
   stream<Request, Response>(method: Method<Request, Response, "bidi">, options?: RpcCallOptions): ClientCall<Request, Response> {
     const call = new ClientCall(this, method, options);
     this.#begin(call, undefined);
@@ -156,19 +150,19 @@ export class RpcClient implements CallOwner {
     return this.#connections.size;
   }
 
-  /** The bytes that the open connections have received. */
+  /** Bytes received by the open connections. */
   get bytesRead(): number {
     return [...this.#connections].reduce((sum, connection) => sum + connection.bytesRead, 0);
   }
 
-  /** The number of calls without a result. */
+  /** Number of unsettled calls. */
   get calls(): number {
     return this.#calls;
   }
 
   /**
-   * Closes the client. Calls that are open or waiting fail, and new ones are refused. Sockets that
-   * the server does not close are closed half a second later.
+   * Closes the client. Open and queued calls fail, and new ones are rejected. Sockets that the
+   * server does not close are closed half a second later.
    */
   async close(): Promise<void> {
     this.#isClosed = true;
@@ -179,9 +173,9 @@ export class RpcClient implements CallOwner {
     this.#deadlines.clear();
   }
 
-  /** Finds a connection for the call, now or later. */
+  /** Assigns the call to a connection, now or later. */
   dispatch(call: AnyClientCall): void {
-    // Calls that have waited longer are started first.
+    // Do not overtake queued calls.
     const connection = this.#waitingCount > 0 ? undefined : this.#pick();
     if (connection !== undefined) {
       call.start(connection);
@@ -197,12 +191,12 @@ export class RpcClient implements CallOwner {
     this.#connectForWaiting();
   }
 
-  /** Forgets a call that has its result. */
+  /** Removes a settled call. */
   onSettled(call: AnyClientCall): void {
     this.#calls--;
     this.#deadlines.remove(call);
     if (call.isWaiting) {
-      // The call stays in the queue and is skipped later.
+      // Lazy deletion: the call stays in the queue and is skipped later.
       call.isWaiting = false;
       this.#waitingCount--;
       if (this.#waitingCount === 0) {
@@ -216,7 +210,7 @@ export class RpcClient implements CallOwner {
 
   #begin<Request, Response>(call: ClientCall<Request, Response>, request: Request | undefined): void {
     this.#calls++;
-    // The call was aborted before it began. onSettled() has already counted it.
+    // The call was aborted before it started, and onSettled() has already accounted for it.
     if (call.isSettled) return;
     if (this.#isClosed) {
       call.fail(new RpcError(GrpcStatus.CANCELLED, "the client is closed", { mayHaveRun: false }));
@@ -240,7 +234,7 @@ export class RpcClient implements CallOwner {
         );
         return;
       }
-      // The call has failed, because its request is too large for the memory of waiting requests.
+      // The call failed because its request exceeds the budget for queued requests.
       if (call.isSettled) return;
     }
     this.dispatch(call);
@@ -285,8 +279,8 @@ export class RpcClient implements CallOwner {
   }
 
   /**
-   * Opens a connection for the waiting calls, if there is none and an endpoint may be tried. The
-   * endpoints are tried one after another.
+   * Opens a connection for the queued calls, if there is none and some endpoint is not in backoff.
+   * Endpoints are tried in order.
    */
   #connectForWaiting(): void {
     if (this.#isClosed || this.#waitingCount === 0) return;
@@ -301,7 +295,7 @@ export class RpcClient implements CallOwner {
     this.#stagger();
   }
 
-  /** If an attempt takes long, the next endpoint is tried at the same time. */
+  /** If an attempt is slow, dials the next endpoint in parallel. */
   #stagger(): void {
     if (this.#staggerTimer !== undefined || this.#endpoints.length === 1) return;
     this.#staggerTimer = setTimeout(() => {
@@ -320,7 +314,7 @@ export class RpcClient implements CallOwner {
     this.#drainWaiting();
   }
 
-  /** All endpoints have failed and are in a pause. The waiting calls fail. */
+  /** Fails the queued calls once all endpoints have failed and are in backoff. */
   #onUnreachable(): void {
     const cause = this.#lastError;
     const message = `no endpoint can be reached: ${cause?.message ?? ""}`;
@@ -339,7 +333,7 @@ export class RpcClient implements CallOwner {
 
   #onLost(): void {
     this.#lastError = new Error("the connection ended before it answered a call");
-    // Calls of the lost connection that can be sent again come back through dispatch().
+    // Retryable calls from the lost connection come back through dispatch().
     this.#connectForWaiting();
   }
 

@@ -1,11 +1,11 @@
 /**
- * Decompresses messages that clients have compressed with gzip. It is synchronous, so messages keep
- * their order and no thread pool is used. The limit on messages also applies to decompression. So a
- * small message that would become very large costs no more than a large message.
+ * Decompresses gzip-compressed client messages. It is synchronous, which preserves message order
+ * and avoids the thread pool. The message size limit applies to the output, so a decompression bomb
+ * costs no more than a large message.
  */
 import { gunzipSync } from "node:zlib";
 
-/** Decompresses a message. Returns the reason if it is malformed or larger than the limit. */
+/** Decompresses a message. Returns the failure reason if it is malformed or exceeds the limit. */
 export function decompress(bytes: Uint8Array, bytesMax: number): Uint8Array | "malformed" | "tooLarge" {
   try {
     return gunzipSync(bytes, { maxOutputLength: Math.max(1, bytesMax) });

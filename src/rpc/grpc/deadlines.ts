@@ -1,21 +1,14 @@
 /**
- * The deadlines of all calls of a server or client: a binary heap, with one timer for the
- * earliest. A call that ends in time leaves the heap at once. So the heap is never larger than the
- * number of calls in progress.
+ * The call deadlines of a server or client: a binary heap with a single timer for the earliest.
+ * Completed calls are removed eagerly, so the heap never outgrows the number of calls in progress.
  */
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 
 /** An object with a deadline. */
 export interface Expiring {
-  /**
-   * The deadline, on the clock of performance.now(). It must not change while the object is in a
-   * heap.
-   */
+  /** The deadline, on the performance.now() clock. Must not change while the object is in a heap. */
   deadlineAtMs: number;
-  /**
-   * The position in the heap, which the heap keeps up to date. It is -1 if the object is in no
-   * heap.
-   */
+  /** Position in the heap, maintained by the heap, or -1 if the object is not in one. */
   heapIndex: number;
   onDeadline(): void;
 }
@@ -28,7 +21,7 @@ export class Deadlines {
   readonly #keepsAlive: boolean;
   readonly #onTimer: () => void = () => this.#expire();
 
-  /** `keepsAlive` means that the timer keeps the process running. */
+  /** With `keepsAlive`, the timer keeps the process alive. */
   constructor(options: { readonly keepsAlive: boolean }) {
     this.#keepsAlive = options.keepsAlive;
   }
@@ -44,10 +37,7 @@ export class Deadlines {
     if (timed.heapIndex === 0 && timed.deadlineAtMs < this.#timerAtMs) this.#arm();
   }
 
-  /**
-   * Removes an object, if it is in the heap. The timer stays as it is and may run once without
-   * effect.
-   */
+  /** Removes an object if it is in the heap. The timer is not rescheduled, and may fire once spuriously. */
   remove(timed: Expiring): void {
     const index = timed.heapIndex;
     if (index < 0) return;
@@ -72,7 +62,7 @@ export class Deadlines {
   #arm(): void {
     if (this.#timer !== undefined) clearTimeout(this.#timer);
     this.#timerAtMs = this.#heap[0]!.deadlineAtMs;
-    // The time is rounded up, because a timer that runs too early would have to be set again.
+    // Round up, because a timer that fires early would have to be set again.
     const delayMs = Math.max(1, Math.ceil(this.#timerAtMs - performance.now()));
     this.#timer = setTimeout(this.#onTimer, Math.min(delayMs, TIMER_MS_MAX));
     if (!this.#keepsAlive) this.#timer.unref();

@@ -1,24 +1,22 @@
 /**
- * One endpoint of a client: its connection, and the pauses between attempts to connect. The pauses
- * grow exponentially and have a random part.
+ * One endpoint of a client: its connection, and exponential backoff with jitter between connection
+ * attempts.
  */
 import type { EndpointAddress } from "./address.ts";
 import { ClientConnection, type ConnectionSettings } from "./client-connection.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 
-/**
- * The pause after the first failure. Each further one is PAUSE_FACTOR times as long as the last.
- */
+/** Initial backoff. Each subsequent one is PAUSE_FACTOR times as long. */
 const PAUSE_MS_MIN = 100;
 const PAUSE_MS_MAX = 10_000;
 const PAUSE_FACTOR = 1.6;
-/** A pause is up to 20 % longer or shorter, so that many clients do not come back at once. */
+/** ±20% jitter, so that clients do not all reconnect at once. */
 const JITTER = 0.2;
 
 /** The events that an endpoint reports to its client. */
 export interface EndpointEvents {
   onReady(endpoint: Endpoint): void;
-  /** Called when an attempt to connect has failed. */
+  /** Called when a connection attempt has failed. */
   onFailed(endpoint: Endpoint, error: Error): void;
   /**
    * Called when the connection is lost or accepts no further calls. A new one may be opened from
@@ -33,17 +31,17 @@ export interface EndpointEvents {
 /** One endpoint, with at most one connection that accepts calls. */
 export class Endpoint {
   readonly address: EndpointAddress;
-  /** The connection for new calls. It may have no room at the moment. */
+  /** The connection for new calls. It may currently be at capacity. */
   connection: ClientConnection | undefined = undefined;
   isConnecting = false;
-  /** The earliest time for the next attempt, on the clock of performance.now(). */
+  /** Earliest time for the next attempt, on the performance.now() clock. */
   retryAtMs = 0;
   readonly #settings: ConnectionSettings;
   readonly #events: EndpointEvents;
   #attempt: ClientConnection | undefined = undefined;
   #pauseMs = 0;
   #readyAtMs = 0;
-  /** How many connections in a row were ready but soon ended without answering a call. */
+  /** Number of consecutive connections that became ready but soon ended without serving a call. */
   #useless = 0;
   #keepaliveTimeMs: number;
 
@@ -54,7 +52,7 @@ export class Endpoint {
     this.#keepaliveTimeMs = settings.limits.keepaliveTimeMs;
   }
 
-  /** Begins to connect, unless it is connecting or connected. */
+  /** Starts connecting, unless already connecting or connected. */
   connect(): void {
     if (this.isConnecting || this.connection !== undefined) return;
     this.isConnecting = true;
@@ -78,8 +76,7 @@ export class Endpoint {
         this.#events.onReady(this);
       },
       onGoaway: (code, reason) => {
-        // The server says that there are too many pings (gRFC A8). From now on the interval is
-        // twice as long.
+        // Double the keepalive interval when the server reports too many pings (gRFC A8).
         if (code === Http2ErrorCode.ENHANCE_YOUR_CALM && reason === "too_many_pings") this.#keepaliveTimeMs *= 2;
         this.#leave(connection, code === Http2ErrorCode.NO_ERROR);
       },
@@ -100,10 +97,7 @@ export class Endpoint {
     this.#events.onConnection(connection);
   }
 
-  /**
-   * Stops an attempt to connect, because another endpoint was faster. This does not count as a
-   * failure.
-   */
+  /** Cancels a connection attempt because another endpoint was faster. This does not count as a failure. */
   cancelConnect(): void {
     const attempt = this.#attempt;
     this.#attempt = undefined;
@@ -119,8 +113,8 @@ export class Endpoint {
       this.#pauseMs = 0;
       this.retryAtMs = 0;
     } else if (++this.#useless > 1) {
-      // If a server accepts connections and closes them again and again, there must be pauses. A
-      // single time may be chance, for example a server that was just closing.
+      // Back off from a server that keeps accepting and closing connections. A single occurrence
+      // may be chance, such as a server that was shutting down.
       this.#pause();
     }
     this.#events.onLost(this, isDraining);

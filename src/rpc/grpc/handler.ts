@@ -1,4 +1,4 @@
-/** The types of a server's handlers, and of what they receive. */
+/** Types of server handlers and their arguments. */
 import type { MessageListener } from "./inbox.ts";
 import type { Later } from "./later-response.ts";
 import type { LongMessage } from "./long-message.ts";
@@ -7,8 +7,8 @@ import type { CallPeer } from "./peer.ts";
 import type { RpcError } from "./status.ts";
 
 /**
- * The type of a handler for each kind of method. A streaming handler that returns no promise keeps
- * the call open until it calls `end` or `fail`.
+ * The handler type for each kind of method. A streaming handler that does not return a promise
+ * keeps the call open until it calls `end` or `fail`.
  */
 export interface Handlers<Request, Response> {
   unary: (request: Request, call: CallContext) => Response | Promise<Response> | Later<Response>;
@@ -18,74 +18,74 @@ export interface Handlers<Request, Response> {
 
 /** A registered method with its handler. */
 export interface Registration {
-  // Within one registration, the types of requests and responses match. The table of all
-  // registrations cannot express that.
+  // Request and response types agree within a registration, which a table of all registrations
+  // cannot express.
   readonly method: Method<any, any>;
   readonly handler: (first: any, call: any) => any;
 }
 
-/** The context describes a call to its handler, and lets the handler act on it. */
+/** A handler's view of its call. */
 export interface CallContext {
   /**
-   * It is true if nobody waits for an answer any more: the call was cancelled, its deadline has
-   * passed, or the connection is lost.
+   * Whether the response is no longer awaited: the call was canceled, its deadline has passed, or
+   * the connection was lost.
    */
   readonly isCancelled: boolean;
   /** The client's address, and the names in its certificate. */
   readonly peer: CallPeer;
-  /** It is true if the call did not come over gRPC, but was translated from plain HTTP. */
+  /** Whether the call was translated from plain HTTP instead of arriving over gRPC. */
   readonly isTranslated?: boolean;
   /** The connection has a backlog of responses, so a long one should wait. */
   readonly isCongested?: boolean;
-  /** The size of the request as it has arrived, in bytes. A stream of requests has none. */
+  /** The request's size as received, in bytes. Undefined for a request stream. */
   readonly requestBytes?: number;
-  /** Returns the first value of a header of the request, or undefined if there is none. */
+  /** Returns the first value of a request header, or undefined. */
   header(name: string): string | undefined;
-  /** Runs the callback once when the call is cancelled, or at once if it already is. */
+  /** Runs the callback once when the call is canceled, or immediately if it already is. */
   onCancel(callback: (reason: RpcError) => void): void;
   /**
-   * Sends the head of the response now, if it was not sent yet. Many clients consider a stream
-   * open only when its head has arrived. So a handler that may have nothing to send for a long
-   * time calls this as soon as the client can miss nothing.
+   * Sends the response headers now, unless they have been sent. Many clients consider a stream open
+   * only once its headers arrive, so a handler that may stay silent for a long time should call
+   * this as soon as the client can no longer miss anything.
    */
   sendHead(): void;
 }
 
-/** The sending side of a stream of responses. */
+/** The sending side of a response stream. */
 export interface ResponseStream<Response> extends CallContext {
   /**
-   * Sends a message. Returns false if many bytes are waiting already; the handler should then wait
-   * for `writable()`. After a cancellation it does nothing and returns false.
+   * Sends a message. Returns false to signal backpressure, in which case the handler should await
+   * `writable()`. After cancellation, does nothing and returns false.
    */
   send(message: Response): boolean;
   /**
-   * Sends an encoded message that consists of three parts. They must not change afterwards.
-   * Returns false if the message has to wait for the connection; the handler should then wait for
-   * `drained()`. After a cancellation it does nothing and returns false.
+   * Sends an encoded message given as three parts, which must not be modified afterwards. Returns
+   * false if the message had to be queued, in which case the handler should await `drained()`.
+   * After cancellation, does nothing and returns false.
    */
   sendParts(first: Uint8Array, second: Uint8Array, third: Uint8Array): boolean;
   /**
-   * Sends a message whose bytes are made while it is sent. Nothing else may be sent until the
-   * promise resolves. It rejects if the call is cancelled or has failed. It also rejects if the
-   * message could not be sent completely; the call must then fail.
+   * Sends a message whose bytes are produced on the fly. Nothing else may be sent until the promise
+   * resolves. Rejects if the call is canceled or has failed. Also rejects if the message could not
+   * be sent completely, in which case the call must be failed.
    */
   sendLong(message: LongMessage): Promise<void>;
   /**
-   * Resolves when few bytes are waiting. Rejects with the RpcError if the call is cancelled or has
-   * failed.
+   * Resolves when the send queue can take more. Rejects with the RpcError if the call is canceled
+   * or has failed.
    */
   writable(): Promise<void>;
-  /** Resolves when no bytes are waiting, and rejects like `writable()`. */
+  /** Resolves when the send queue is empty. Rejects like `writable()`. */
   drained(): Promise<void>;
-  /** Ends the call with OK. A handler that returns a promise does not need it. */
+  /** Ends the call with OK. Not needed in a handler that returns a promise. */
   end(): void;
   /** Ends the call with an error. */
   fail(error: unknown): void;
 }
 
 /**
- * Both sides of a call. To read the requests, iterate over it, or call `listen`. A handler that
- * leaves the loop early ignores the remaining requests.
+ * A bidirectional call. To read the requests, iterate over it or call `listen`. Leaving the loop
+ * early discards the remaining requests.
  */
 export interface DuplexStream<Request, Response> extends ResponseStream<Response>, AsyncIterable<Request> {
   listen(listener: MessageListener<Request>): void;

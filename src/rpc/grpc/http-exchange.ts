@@ -1,6 +1,6 @@
 /**
- * A plain HTTP request over HTTP/2 that arrives on a gRPC port, for example from a browser or from
- * curl. The body of the request is collected up to a limit. The response may be a stream.
+ * A plain HTTP/2 request that arrives on a gRPC port, for example from a browser or curl. The
+ * request body is buffered up to a limit, and the response may be streamed.
  */
 import { TLSSocket } from "node:tls";
 import { SEND_BYTES_HIGH } from "./message-framing.ts";
@@ -19,8 +19,8 @@ const NO_BODY: Buffer = Buffer.alloc(0);
 export type HttpRequestListener = (exchange: HttpExchange) => void;
 
 /**
- * Returns the first value of a request header, or undefined if there is none. Cookies are joined,
- * because browsers send each in a field of its own (RFC 9113, section 8.2.3).
+ * Returns the first value of a request header, or undefined. Cookies are joined, because browsers
+ * send each in a separate field (RFC 9113, section 8.2.3).
  */
 export function httpHeaderOf(block: HeaderBlock, name: string): string | undefined {
   const lower = name.toLowerCase();
@@ -34,16 +34,16 @@ export class HttpExchange implements StreamListener {
   readonly method: string;
   readonly path: string;
   readonly authority: string;
-  /** It is true if the connection uses TLS. */
+  /** Whether the connection uses TLS. */
   readonly isSecure: boolean;
   readonly peer: CallPeer;
   /** Set if the request is unauthenticated. */
   readonly ticket: Ticket | undefined;
   /** The body is incomplete, and the listener must respond with `ticket.deny()`. */
   isDenied = false;
-  /** Called if the client leaves before the response has ended. */
+  /** Called if the client disconnects before the response has ended. */
   onCancel: (() => void) | undefined = undefined;
-  /** Called when there is room again after `write` has returned false. */
+  /** Called when writing can resume after `write` returned false. */
   onDrain: (() => void) | undefined = undefined;
   readonly #stream: Stream;
   readonly #block: HeaderBlock;
@@ -51,18 +51,15 @@ export class HttpExchange implements StreamListener {
   readonly #memory: MemoryBudget;
   readonly #onRequest: HttpRequestListener;
   readonly #onFailure: (error: unknown, path: string) => void;
-  /** The body, at the beginning of a buffer that grows as the body arrives. */
+  /** A growable buffer that holds the body at its start. */
   #body: Buffer = NO_BODY;
   #bodyBytes = 0;
-  /** How many bytes the exchange and its body count in the memory of the connection. */
+  /** Bytes that the exchange and its body hold in the connection's budget. */
   #heldBytes: number;
-  /**
-   * It is true if the listener has received the request, or if it was answered without the
-   * listener.
-   */
+  /** Whether the request was passed to the listener or handled without it. */
   #isDelivered = false;
   #headSent = false;
-  /** It is true if the response has ended or the client has left. */
+  /** Whether the response has ended or the client has disconnected. */
   #isOver = false;
   #incompleteSinceMs = 0;
 
@@ -73,9 +70,7 @@ export class HttpExchange implements StreamListener {
       readonly bodyBytesMax: number;
       readonly memory: MemoryBudget;
       readonly ticket?: Ticket | undefined;
-      /**
-       * Bytes that were already taken from the memory. The exchange gives them back at the end.
-       */
+      /** Bytes already reserved from the budget, which the exchange releases when it ends. */
       readonly heldBytes: number;
       readonly onFailure: (error: unknown, path: string) => void;
     },
@@ -101,18 +96,17 @@ export class HttpExchange implements StreamListener {
     return httpHeaderOf(this.#block, name);
   }
 
-  /** The body of the request, without a copy. It belongs to the listener. */
+  /** The request body, not copied. The listener owns it. */
   get body(): Buffer {
     return this.#body.subarray(0, this.#bodyBytes);
   }
 
   /**
-   * Sends the head of the response. If a body is given, this is the whole response. Header names
-   * are sent in lower case.
+   * Sends the response headers, or the complete response if a body is given. Header names are
+   * lowercased.
    *
-   * Throws RangeError for a status outside 200 to 599. Throws TypeError for a header that cannot
-   * be sent, which includes headers of HTTP/1.1 connections such as `connection` and
-   * `transfer-encoding`.
+   * Throws RangeError for a status outside 200 to 599, and TypeError for an invalid header,
+   * including HTTP/1.1 connection-specific headers such as `connection` and `transfer-encoding`.
    */
   respond(status: number, headers: Readonly<Record<string, string>>, body?: Uint8Array): void {
     if (this.#headSent) throw new Error("the response's head was already sent");
@@ -138,8 +132,8 @@ export class HttpExchange implements StreamListener {
   }
 
   /**
-   * Sends a part of the body, which must not change afterwards. Returns false if the caller has to
-   * wait for `onDrain`, or if the client has left and `onCancel` was called.
+   * Sends a body chunk, which must not be modified afterwards. Returns false if the caller must
+   * wait for `onDrain`, or if the client has disconnected and `onCancel` was called.
    */
   write(bytes: Uint8Array): boolean {
     if (this.#isOver) return false;
@@ -200,8 +194,8 @@ export class HttpExchange implements StreamListener {
   }
 
   /**
-   * Copies received bytes into the body. Without a copy, the body would keep the socket's buffers
-   * in memory, and many small frames would cost more than large ones.
+   * Copies received bytes into the body. Otherwise the body would pin the socket's buffers, and
+   * many small frames would cost more than a few large ones.
    */
   #collect(source: Buffer, start: number, end: number): boolean {
     const needed = this.#bodyBytes + end - start;
@@ -219,13 +213,13 @@ export class HttpExchange implements StreamListener {
     return true;
   }
 
-  /** Answers without the listener, because the request was too slow or too large. */
+  /** Responds without involving the listener, because the request was too slow or too large. */
   #answer(status: number): void {
     this.#isDelivered = true;
     this.respond(status, {}, NO_BODY);
   }
 
-  /** Runs a callback. If it throws, only this exchange ends and not the connection. */
+  /** Runs a callback. An exception ends only this exchange, not the connection. */
   #run(callback: (() => void) | undefined): void {
     try {
       callback?.();

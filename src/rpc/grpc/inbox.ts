@@ -1,13 +1,13 @@
 /**
- * Received messages that wait for one reader, which is an async iterator or a callback. The window
- * of the stream does not grow again for messages that wait. So a reader that stops also stops the
- * peer, and the window bounds the number of bytes here.
+ * A queue of received messages with a single reader, either an async iterator or a callback. Queued
+ * messages do not replenish the stream's flow-control window, so a stalled reader applies
+ * backpressure to the peer and the window bounds the queue's size.
  */
 
 /** Receives messages as they arrive. */
 export interface MessageListener<Message> {
   onMessage(message: Message): void;
-  /** Called when no further message will arrive. `error` is an RpcError if the call has failed. */
+  /** Called when no more messages will arrive. `error` is an RpcError if the call has failed. */
   onEnd(error: Error | undefined): void;
 }
 
@@ -16,15 +16,11 @@ interface TakeWaiter<Message> {
   reject(error: Error): void;
 }
 
-/** Received messages on their way to one reader. */
 export class MessageQueue<Message> implements AsyncIterator<Message, undefined> {
   readonly #consumed: (windowBytes: number, messageBytes: number) => void;
   readonly #onAbandoned: () => void;
   #messages: Message[] = [];
-  /**
-   * Two numbers for each message: the bytes that the window does not have back yet, and the size
-   * of the message.
-   */
+  /** Two numbers per message: the window bytes not yet returned, and the message size. */
   #bytes: number[] = [];
   #first = 0;
   #waiters: TakeWaiter<Message>[] | undefined;
@@ -33,8 +29,8 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
   #error: Error | undefined;
 
   /**
-   * `consumed` is called when messages were read: with the bytes to give back to the window, and
-   * the size of the messages. `onAbandoned` is called if the reader leaves the iteration early.
+   * `consumed` is called after messages are read, with the bytes to return to the window and the
+   * messages' size. `onAbandoned` is called if the reader stops iterating early.
    */
   constructor(consumed: (windowBytes: number, messageBytes: number) => void, onAbandoned: () => void) {
     this.#consumed = consumed;
@@ -42,8 +38,8 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
   }
 
   /**
-   * Adds a message. Returns true if the reader took it at once; the caller then gives its bytes
-   * back to the window. Otherwise `consumed` is called when it is read.
+   * Adds a message. Returns true if the reader took it immediately, in which case the caller
+   * returns its bytes to the window. Otherwise `consumed` is called when it is read.
    */
   add(message: Message, windowBytes: number, messageBytes: number): boolean {
     if (this.#isEnded) return true;
@@ -61,9 +57,7 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
     return false;
   }
 
-  /**
-   * Notes that no further message will arrive. After an error, the waiting messages are dropped.
-   */
+  /** Marks the end of the stream. On an error, queued messages are dropped. */
   end(error: Error | undefined): void {
     if (this.#isEnded) return;
     this.#isEnded = true;
@@ -77,7 +71,7 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
     this.#waiters = undefined;
   }
 
-  /** Drops the waiting messages, because nobody will read them. */
+  /** Drops the queued messages, which will never be read. */
   drop(): void {
     if (this.#first === this.#messages.length) return;
     let windowBytes = 0;
@@ -92,7 +86,7 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
     this.#consumed(windowBytes, messageBytes);
   }
 
-  /** Gives all messages to a listener, beginning with those that wait. */
+  /** Delivers all messages to a listener, starting with the queued ones. */
   listen(listener: MessageListener<Message>): void {
     while (this.#first < this.#messages.length) listener.onMessage(this.#shift());
     if (this.#isEnded) listener.onEnd(this.#error);
@@ -110,8 +104,7 @@ export class MessageQueue<Message> implements AsyncIterator<Message, undefined> 
   return(): Promise<IteratorResult<Message, undefined>> {
     if (!this.#isEnded) {
       this.#isEnded = true;
-      // Readers that still wait for a message are told that there is none. Nobody else would tell
-      // them after the end.
+      // Resolve pending reads now, since nothing else will once the queue has ended.
       for (const waiter of this.#waiters ?? []) waiter.resolve({ value: undefined, done: true });
       this.#waiters = undefined;
       this.#onAbandoned();

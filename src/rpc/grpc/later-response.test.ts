@@ -1,7 +1,4 @@
-/**
- * Tests two features for handlers with very many calls and messages: a Later in place of a
- * promise, and messages in three parts.
- */
+/** Tests two features for high-throughput handlers: a Later instead of a promise, and three-part messages. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Later } from "./later-response.ts";
@@ -21,7 +18,7 @@ class Answer extends Later<Uint8Array> {
   }
 }
 
-test("A Later answers its call or makes it fail, whether it has its result before or after it is returned", async (context) => {
+test("a Later completes or fails its call, whether it settles before or after being returned", async (context) => {
   const { server, port, seen } = await startServer(context);
   const waiting: Answer[] = [];
   const observed: unknown[] = [];
@@ -48,7 +45,7 @@ test("A Later answers its call or makes it fail, whether it has its result befor
   assert.deepEqual(await calls[0], Uint8Array.of(7));
   await assert.rejects(calls[1]!, { code: GrpcStatus.UNKNOWN, message: "the handler failed" });
   assert.equal(seen.failures.length, 1);
-  // If the call has ended in the meantime, the Later only ends the handler.
+  // If the call has already ended, the Later only finishes the handler.
   await assert.rejects(call(5, 20), { code: GrpcStatus.DEADLINE_EXCEEDED });
   await until(() => waiting.length === 3);
   assert.equal(server.runningCalls, 1);
@@ -62,7 +59,7 @@ test("A Later answers its call or makes it fail, whether it has its result befor
 
 const SIZES = [0, 1, 100, 3_071, 3_072, 9_000, 16_300, 16_384, 16_400, 70_000];
 
-test("A message in three parts arrives as one, whatever their sizes", async (context) => {
+test("a three-part message arrives as one, whatever the part sizes", async (context) => {
   const { server, port } = await startServer(context);
   let encodedBytes = 0;
   const method: Method<Uint8Array, Uint8Array, "serverStream"> = {

@@ -1,7 +1,7 @@
 /**
- * A response that a handler gives later. It costs less than a promise, which matters for a server
- * with a hundred thousand calls a second. It has one listener, which is called as soon as the
- * response is there, and waiting allocates nothing.
+ * A deferred response that is cheaper than a promise, which matters at 100,000 calls per second. It
+ * has a single listener, which is called synchronously when the response is ready, and waiting
+ * allocates nothing.
  */
 
 /** Receives the response or the error. */
@@ -10,7 +10,7 @@ export interface LaterListener {
   onError(error: unknown): void;
 }
 
-/** The base class of objects that wait for a response. They call succeed() or fail() once. */
+/** Base class for objects that wait for a response. Subclasses call succeed() or fail() once. */
 export abstract class Later<Response> {
   #listener: LaterListener | undefined = undefined;
   #observer: LaterListener | undefined = undefined;
@@ -33,27 +33,21 @@ export abstract class Later<Response> {
     else this.#listener.onError(error);
   }
 
-  /** Calls the listener now or later. There can be only one, and its functions must not throw. */
+  /** Sets the only listener, which is called now or later and must not throw. */
   listen(listener: LaterListener): void {
     this.#listener = listener;
     if (this.#state === "succeeded") listener.onResponse(this.#outcome);
     else if (this.#state === "failed") listener.onError(this.#outcome);
   }
 
-  /**
-   * Adds an observer, which is called before the listener, or now if the response is already
-   * there.
-   */
+  /** Sets an observer, which is called before the listener, or immediately if the response is ready. */
   observe(observer: LaterListener): void {
     this.#observer = observer;
     if (this.#state === "succeeded") observer.onResponse(this.#outcome);
     else if (this.#state === "failed") observer.onError(this.#outcome);
   }
 
-  /**
-   * Returns a promise for the response, for callers that prefer one. It takes the place of
-   * listen().
-   */
+  /** Returns a promise for the response. Use it instead of listen(), not in addition. */
   promise(): Promise<Response> {
     return new Promise((resolve, reject) => {
       this.listen({ onResponse: (response) => resolve(response as Response), onError: (error) => reject(error as Error) });

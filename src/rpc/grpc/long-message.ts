@@ -1,22 +1,21 @@
 /**
- * A response that is too large to be held in memory. In gRPC the length of a message is sent
- * before its first byte. So the length is computed in advance, and the bytes are made while they
- * are sent, as fast as the client accepts them.
+ * A response that is too large to buffer. gRPC messages are length-prefixed, so the length is
+ * computed up front and the bytes are produced on the fly, under backpressure from the client.
  */
 import type { Stream } from "../http2/stream.ts";
 import { PREFIX_BYTES, writePrefix } from "./message-framing.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 
-/** The longest message. The prefix has four bytes for the length. */
+/** The largest length that fits in the prefix's four bytes. */
 const BYTES_MAX = 4_294_967_295;
 
-/** A handler returns this object in place of an encoded response, or gives it to `sendLong`. */
+/** A handler returns this instead of an encoded response, or passes it to `sendLong`. */
 export class LongMessage {
   readonly bytes: number;
-  /** The content, `bytes` long in total. A piece must not change after it was returned. */
+  /** The content, `bytes` long in total. A chunk must not be modified once it has been yielded. */
   readonly pieces: AsyncIterable<Uint8Array>;
 
-  /** Throws RpcError if no message can have this length. */
+  /** Throws RpcError if the length exceeds gRPC's maximum. */
   constructor(bytes: number, pieces: AsyncIterable<Uint8Array>) {
     if (bytes > BYTES_MAX) throw new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: a message of ${bytes} bytes cannot be sent`);
     this.bytes = bytes;
@@ -26,10 +25,10 @@ export class LongMessage {
 
 /**
  * Writes the message to a stream. Nothing else may be written in the meantime. `writable` resolves
- * when the stream accepts more, and rejects when the stream has ended.
+ * when the stream can take more, and rejects when it has ended.
  *
- * The promise rejects if the pieces fail or do not have the stated length. The message is then
- * incomplete, and the call must fail.
+ * Rejects if the chunks fail or do not add up to the declared length. The message is then
+ * incomplete, and the call must be failed.
  */
 export async function writeLongMessage(stream: Stream, message: LongMessage, writable: () => Promise<void>): Promise<void> {
   const { bytes, pieces } = message;

@@ -1,10 +1,10 @@
 /**
- * Reads messages from DATA frames and writes them. Before each gRPC message are five bytes: a flag
- * for compression and the length.
+ * gRPC message framing over DATA frames. Each message has a five-byte prefix: a compression flag
+ * and the length.
  *
- * A message that lies completely in one frame is passed on as a view. Any other message is
- * collected in a buffer. That buffer grows with the bytes that arrive, not with the length that
- * the peer states, and it counts against a budget.
+ * A message contained in a single frame is delivered without a copy. Any other is reassembled in a
+ * buffer that grows with the bytes actually received, not with the declared length, and is charged
+ * to a memory budget.
  */
 import type { Stream } from "../http2/stream.ts";
 import { COPIED_BYTES_MAX } from "../http2/output.ts";
@@ -13,20 +13,17 @@ import { decompress } from "./compression.ts";
 import type { MemoryBudget } from "../http2/memory-budget.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 
-/** If more bytes than this wait on a stream, `send` tells its caller to wait. */
+/** High-water mark of a stream's send queue, above which `send` signals backpressure. */
 export const SEND_BYTES_HIGH = 65_536;
 
-/**
- * About how much memory a waiting message needs besides its bytes, so that empty messages count
- * too.
- */
+/** Approximate overhead per queued message, so that empty messages count too. */
 export const WAITING_MESSAGE_BYTES = 128;
 
-/** The length of the prefix: a flag for compression, and the length of the message. */
+/** Size of the prefix: the compression flag and the message length. */
 export const PREFIX_BYTES = 5;
 /**
- * A message of this size or more that is sent to many clients is not copied for each of them. The
- * one copy stays in the processor's cache and is read from there.
+ * From this size, a message sent to many clients is referenced rather than copied for each, so that
+ * the single copy stays hot in the CPU cache.
  */
 const REFERENCED_BYTES_MIN = 3_072;
 const COLLECTED_BYTES_MIN = 4096;
@@ -34,38 +31,38 @@ const COLLECTED_BYTES_MIN = 4096;
 /** Receives the messages of a stream. */
 export interface MessageSink {
   /**
-   * Receives a message. `frameBytes` is how many of its bytes, prefix included, were in the
-   * present frame. Returning false stops the reader.
+   * Receives a message. `frameBytes` is how many of its bytes, including the prefix, were in the
+   * current frame. Returning false stops the reader.
    */
   onMessage(bytes: Uint8Array, frameBytes: number): boolean;
 }
 
-/** Charges the peer for the work of decompression. */
+/** Charges the peer for decompression work. */
 export interface InflationCharge {
   /**
-   * Called after a message was decompressed, or could not be, and before its sink receives it.
-   * Returning false stops the reader.
+   * Called after each decompression attempt, before the sink receives the message. Returning false
+   * stops the reader.
    */
   chargeInflation(compressedBytes: number, inflatedBytes: number): boolean;
 }
 
 /** Reads the messages of one stream. */
 export class MessageReader {
-  /** The number of messages that were read. */
+  /** Number of messages read. */
   messagesDone = 0;
   readonly #sink: MessageSink;
   readonly #messageBytesMax: number;
   readonly #budget: MemoryBudget;
   readonly #charge: InflationCharge | undefined;
-  /** The part of the prefix that has arrived. The flag and the length are kept apart. */
+  /** The part of the prefix received so far, with the flag and the length parsed separately. */
   #prefixBytes = 0;
   #prefixFlag = 0;
   #prefixLength = 0;
-  /** The message that is being collected. */
+  /** The message being reassembled. */
   #collected: Uint8Array | undefined = undefined;
   #collectedBytes = 0;
 
-  /** `charge` is given if the peer has announced gzip. Otherwise compressed messages are errors. */
+  /** `charge` is given if the peer declared gzip. Without it, a compressed message is an error. */
   constructor(sink: MessageSink, messageBytesMax: number, budget: MemoryBudget, charge: InflationCharge | undefined) {
     this.#sink = sink;
     this.#messageBytesMax = messageBytesMax;
@@ -73,7 +70,7 @@ export class MessageReader {
     this.#charge = charge;
   }
 
-  /** Tells whether no message has begun and not ended. */
+  /** Whether no message is partially received. */
   get isBetweenMessages(): boolean {
     return this.#prefixBytes === 0;
   }
@@ -123,7 +120,7 @@ export class MessageReader {
     return undefined;
   }
 
-  /** Drops the message that is being collected. */
+  /** Drops the partially reassembled message. */
   release(): void {
     if (this.#collected === undefined) return;
     this.#budget.give(this.#collected.length);
@@ -160,8 +157,7 @@ export class MessageReader {
     this.messagesDone++;
     if (this.#prefixFlag === 1) {
       const inflated = decompress(bytes, this.#messageBytesMax);
-      // A failed decompression counts as if it had produced the largest message, because it may
-      // have taken as long.
+      // Charge a failed decompression as a maximum-size message, because it may have taken as long.
       const inflatedBytes = typeof inflated === "string" ? this.#messageBytesMax : inflated.length;
       if (!this.#charge!.chargeInflation(bytes.length, inflatedBytes)) return STOPPED;
       if (inflated === "malformed") return new RpcError(GrpcStatus.INTERNAL, "a compressed message is malformed");
@@ -178,17 +174,15 @@ function tooLarge(bytes: number | "more", bytesMax: number): RpcError {
   return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: received message larger than max (${bytes} vs. ${bytesMax})`);
 }
 
-/**
- * Checks the result of an encoder. Throws TypeError if it is not bytes, before any of it is sent.
- */
+/** Validates an encoder's result before any of it is sent. Throws TypeError if it is not a Uint8Array. */
 export function bytesOf(encoded: unknown): Uint8Array {
   if (!(encoded instanceof Uint8Array)) throw new TypeError("an encoder must return a Uint8Array");
   return encoded;
 }
 
 /**
- * Sends a message behind those that wait on the stream. `bytes` must not change afterwards. `end`
- * means that this is the last message.
+ * Sends a message after any that are queued on the stream. `bytes` must not be modified afterwards.
+ * `end` marks the last message.
  */
 export function writeMessage(stream: Stream, bytes: Uint8Array, end: boolean): void {
   const { length } = bytes;
@@ -211,8 +205,8 @@ export function writeMessage(stream: Stream, bytes: Uint8Array, end: boolean): v
 }
 
 /**
- * Sends a message that consists of three parts, on a stream that continues. If the last part is
- * large, it is not copied but kept until it is sent.
+ * Sends a message given as three parts, without ending the stream. A large last part is referenced
+ * until it is sent, rather than copied.
  */
 export function writeMessageParts(stream: Stream, first: Uint8Array, second: Uint8Array, third: Uint8Array): void {
   const length = first.length + second.length + third.length;

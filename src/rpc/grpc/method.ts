@@ -1,17 +1,17 @@
 /**
- * A method of a service: its path, which sides stream, and four functions that convert between
- * messages and bytes. The caller chooses the encoding. This layer knows no schema.
+ * A service method: its path, which sides stream, and four functions that convert between messages
+ * and bytes. The encoding is up to the caller, since this layer is schema-agnostic.
  */
 
-/** Says which side sends more than one message. */
+/** Which sides send more than one message. */
 export type MethodKind = "unary" | "serverStream" | "bidi";
 
 /**
- * A method.
+ * A method descriptor.
  *
- * Decoders receive a view that may lie in the socket's buffer. They should copy what they keep,
- * because otherwise up to 64 KiB stay in memory. They throw if the bytes are malformed. The bytes
- * that an encoder returns must not change afterwards.
+ * Decoders receive a view that may alias the socket's buffer, and should copy whatever they retain
+ * to avoid pinning up to 64 KiB. They throw on malformed input. The bytes that an encoder returns
+ * must not be modified afterwards.
  */
 export interface Method<Request, Response, Kind extends MethodKind = MethodKind> {
   /** The path, such as "/package.Service/Method". */
@@ -21,6 +21,6 @@ export interface Method<Request, Response, Kind extends MethodKind = MethodKind>
   readonly decodeRequest: (bytes: Uint8Array) => Request;
   readonly encodeResponse: (message: Response) => Uint8Array;
   readonly decodeResponse: (bytes: Uint8Array) => Response;
-  /** Called with the length of each message that the handler has encoded itself (`sendParts`). */
+  /** Called with the length of each message that the handler encoded itself (`sendParts`). */
   readonly onEncoded?: (bytes: number) => void;
 }

@@ -16,7 +16,7 @@ function pairOf(request: Omit<CertificateRequest, "lifeMs">, issuer?: KeyPair): 
 
 const AUTHORITY = pairOf({ name: "authority", kind: "authority", hosts: [] });
 
-/** Makes a call of gRPC and a plain request on one connection, and returns the peer of both. */
+/** Makes a gRPC call and a plain request on one connection, and returns the peer that both saw. */
 async function peerSeen(context: TestContext, client: ConnectionOptions): Promise<CallPeer> {
   const seen: CallPeer[] = [];
   const server = new ListeningServer({
@@ -44,7 +44,7 @@ async function peerSeen(context: TestContext, client: ConnectionOptions): Promis
   return { address: seen[0]!.address, certificate: seen[0]!.certificate };
 }
 
-test("A handler learns the address of its client, and the names in a verified certificate", async (context) => {
+test("a handler sees its client's address and the names in a verified certificate", async (context) => {
   const hosts = ["a.example", "10.0.0.1", "b.example, DNS:root"];
   assert.deepEqual(await peerSeen(context, pairOf({ name: "ada", kind: "server", hosts }, AUTHORITY)), {
     address: "127.0.0.1",
@@ -52,7 +52,7 @@ test("A handler learns the address of its client, and the names in a verified ce
   });
 });
 
-test("A certificate that no accepted authority has signed counts as none", async (context) => {
+test("a certificate not signed by a trusted CA counts as no certificate", async (context) => {
   for (const client of [{}, pairOf({ name: "root", kind: "client", hosts: [] })])
     assert.deepEqual(await peerSeen(context, client), { address: "127.0.0.1", certificate: undefined });
 });

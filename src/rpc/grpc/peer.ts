@@ -1,34 +1,31 @@
-/**
- * Finds out who is at the other end of a client's connection: its address, and the names in its
- * certificate.
- */
+/** Identifies the client of a connection by its address and the names in its certificate. */
 import type { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
 import { altNamesOf, commonNameOf } from "../../host/certificate-rules.ts";
 
-/** The names in a certificate that an accepted authority has signed. */
+/** The names in a certificate signed by a trusted CA. */
 export interface PeerCertificate {
-  /** It is undefined if the certificate has no common name, or several. */
+  /** Undefined unless the certificate has exactly one common name. */
   readonly commonName: string | undefined;
-  /** The alternative names with their kinds, such as "DNS:a", "URI:spiffe://b" and "email:c@d". */
+  /** Subject alternative names with their types, such as "DNS:a", "URI:spiffe://b" and "email:c@d". */
   readonly altNames: readonly string[];
 }
 
-/** The other end of a connection. */
+/** The remote end of a connection. */
 export interface CallPeer {
-  /** The IP address without the port. It is "local" for a socket in the file system. */
+  /** The IP address without the port, or "local" for a Unix domain socket. */
   readonly address: string;
-  /** It is undefined if the client has shown no certificate, or one that was not verified. */
+  /** Undefined if the client presented no certificate or an unverified one. */
   readonly certificate: PeerCertificate | undefined;
 }
 
 const peers = new WeakMap<Socket, CallPeer>();
 
 /**
- * Returns the same object for each call of a connection. The first call must come as soon as the
- * connection is accepted. Later the system may have forgotten the address, and a second handshake
- * may have brought a certificate that nobody has checked.
+ * Returns the connection's peer, cached per socket. Must first be called as soon as the connection
+ * is accepted: later the OS may no longer report the address, and a renegotiation may have
+ * introduced an unverified certificate.
  */
 export function callPeerOf(socket: Socket): CallPeer {
   let peer = peers.get(socket);
@@ -36,7 +33,7 @@ export function callPeerOf(socket: Socket): CallPeer {
   return peer;
 }
 
-/** Reads the names only when somebody asks for them. */
+/** Parses the certificate's names lazily. */
 class SocketPeer implements CallPeer {
   readonly address: string;
   #unread: X509Certificate | undefined;

@@ -1,15 +1,15 @@
 /**
- * Finds out from the first bytes which protocol a new connection uses. It is HTTP/2 if they are
- * its preface (RFC 9113, section 3.4). Everything else is left to an HTTP/1.1 server. While it is
- * not decided, at most the 24 bytes of the preface are kept.
+ * Detects a new connection's protocol from its first bytes: HTTP/2 if they are the connection
+ * preface (RFC 9113, section 3.4), and HTTP/1.1 otherwise. At most the preface's 24 bytes are
+ * buffered while undecided.
  */
 import type { Socket } from "node:net";
 import { CLIENT_PREFACE } from "../http2/protocol.ts";
 
 /**
- * Calls one of the callbacks once, with the bytes that were read. For HTTP/2 these are the bytes
- * behind the preface, for HTTP/1.1 all of them. Neither is called if the connection ends before it
- * is decided.
+ * Calls one of the callbacks, once, with the bytes read so far: those after the preface for HTTP/2,
+ * and all of them for HTTP/1.1. Neither is called if the connection ends before the protocol is
+ * known.
  */
 export function sniffProtocol(socket: Socket, onHttp2: (rest: Buffer) => void, onHttp1: (read: Buffer) => void): void {
   let held: Buffer | undefined;

@@ -1,23 +1,21 @@
-/**
- * The gRPC fields in the head of a request. Each distinct header block is interpreted only once.
- */
+/** Parses the gRPC fields in request headers. Each distinct header block is parsed only once. */
 import { HeaderName, type HeaderBlock } from "../hpack/header-field.ts";
 import { messageHeadOf } from "../http2/message-head.ts";
 import { parseTimeout } from "./timeout.ts";
 
-/** The head of a gRPC request. */
+/** The parsed headers of a gRPC request. */
 export interface RequestHead {
   readonly path: string;
   readonly method: string;
-  /** It is true if content-type is application/grpc, with or without a suffix. */
+  /** Whether content-type is application/grpc, with or without a suffix. */
   readonly isGrpc: boolean;
-  /** The value of grpc-timeout. It is undefined if there is none, and NaN if it is malformed. */
+  /** The value of grpc-timeout: undefined if absent, and NaN if malformed. */
   readonly timeoutMs: number | undefined;
-  /** The value of grpc-encoding, or "identity" if there is none. */
+  /** The value of grpc-encoding, or "identity" if absent. */
   readonly encoding: string;
 }
 
-/** Returns the head of a request. Equal blocks give the same object. */
+/** Parses a request's headers. The result is cached on the block. */
 export function requestHeadOf(block: HeaderBlock): RequestHead {
   if (block.parsed !== undefined) return block.parsed as RequestHead;
   const { path, method } = messageHeadOf(block);
@@ -43,12 +41,12 @@ export function requestHeadOf(block: HeaderBlock): RequestHead {
 }
 
 /**
- * Tells whether the type is application/grpc, application/grpc+proto or similar. It is false for
+ * Returns whether the type is application/grpc, application/grpc+proto or similar, but not
  * application/grpc-web.
  */
 export function isGrpcContentType(contentType: string): boolean {
   if (!contentType.startsWith("application/grpc")) return false;
   const next = contentType.charCodeAt(16);
-  // The type ends here, or "+", ";" or a blank follows.
+  // The type ends here, or is followed by "+", ";" or a space.
   return Number.isNaN(next) || next === 0x2b || next === 0x3b || next === 0x20;
 }

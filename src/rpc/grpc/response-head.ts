@@ -1,25 +1,25 @@
 /**
- * The gRPC fields in the head and the trailers of a response. Each distinct header block is
- * interpreted only once.
+ * Parses the gRPC fields in response headers and trailers. Each distinct header block is parsed
+ * only once.
  */
 import { HeaderName, type HeaderBlock } from "../hpack/header-field.ts";
 import { messageHeadOf } from "../http2/message-head.ts";
 import { isGrpcContentType } from "./request-head.ts";
 import { decodeStatusMessage, RpcError, GrpcStatus, statusOfHttp } from "./status.ts";
 
-/** The head or the trailers of a gRPC response. */
+/** The parsed headers or trailers of a gRPC response. */
 export interface ResponseHead {
   /** The HTTP status, or 0 in trailers. */
   readonly httpStatus: number;
   readonly isGrpc: boolean;
-  /** The value of grpc-encoding, or "identity" if there is none. */
+  /** The value of grpc-encoding, or "identity" if absent. */
   readonly encoding: string;
-  /** The value of grpc-status. It is -1 if there is none, and UNKNOWN if it is malformed. */
+  /** The value of grpc-status: -1 if absent, and UNKNOWN if malformed. */
   readonly status: number;
   readonly message: string;
 }
 
-/** Returns the head or the trailers. Equal blocks give the same object. */
+/** Parses headers or trailers. The result is cached on the block. */
 export function responseHeadOf(block: HeaderBlock): ResponseHead {
   if (block.parsed !== undefined) return block.parsed as ResponseHead;
   let isGrpc = false;
@@ -47,7 +47,7 @@ export function responseHeadOf(block: HeaderBlock): ResponseHead {
   return head;
 }
 
-/** Returns the error that a head or trailers stand for, or undefined for OK. */
+/** Returns the error that the headers or trailers represent, or undefined for OK. */
 export function errorOfHead(head: ResponseHead): RpcError | undefined {
   if (head.status === GrpcStatus.OK) return undefined;
   if (head.status > 0) return new RpcError(head.status, head.message);

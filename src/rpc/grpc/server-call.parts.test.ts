@@ -1,4 +1,4 @@
-/** Tests the parts that a call consists of: deadlines, message framing, inbox and budgets. */
+/** Tests the components of a call: deadlines, message framing, the inbox and budgets. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { gzipSync } from "node:zlib";
@@ -10,7 +10,7 @@ import { MemoryBudget } from "../http2/memory-budget.ts";
 import { MessageReader } from "./message-framing.ts";
 import type { RpcError } from "./status.ts";
 
-test("Deadlines pass in their order, and those that were removed do not", async () => {
+test("deadlines expire in order, and removed ones never do", async () => {
   const deadlines = new Deadlines({ keepsAlive: true });
   const passed: number[] = [];
   const startMs = performance.now();
@@ -32,7 +32,7 @@ test("Deadlines pass in their order, and those that were removed do not", async 
   assert.equal(deadlines.size, 0);
 });
 
-test("The heap of deadlines stays a heap under any additions and removals", () => {
+test("the deadline heap keeps its invariant under any additions and removals", () => {
   fc.assert(
     fc.property(fc.array(fc.record({ at: fc.nat(50), remove: fc.nat() }), { maxLength: 60 }), (steps) => {
       const deadlines = new Deadlines({ keepsAlive: false });
@@ -79,7 +79,7 @@ function read(
   const reader = new MessageReader(sink, options.bytesMax ?? 100_000, options.budget ?? new MemoryBudget(1_000_000), charge);
   let problem: RpcError | undefined;
   for (const chunk of chunks) {
-    // The chunk lies between other bytes, as in a socket's buffer, and is erased after the call.
+    // The chunk is surrounded by other bytes, as in a socket buffer, and is zeroed after the call.
     const source = Buffer.concat([Buffer.from("<<"), chunk, Buffer.from(">>")]);
     problem ??= reader.push(source, 2, 2 + chunk.length);
     source.fill(0);
@@ -87,7 +87,7 @@ function read(
   return { messages, problem, frameBytes, reader };
 }
 
-test("Messages are read correctly however their bytes are divided into frames, and the memory for collecting them is given back", () => {
+test("messages are reassembled however they are split into frames, and the reassembly memory is released", () => {
   fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.uint8Array({ maxLength: 50 }), fc.boolean()), { maxLength: 8 }),
@@ -130,14 +130,14 @@ for (const [name, chunk, code, options] of [
     { budget: new MemoryBudget(4500) },
   ],
 ] as const) {
-  test(`A reader refuses ${name}`, () => {
+  test(`a reader rejects ${name}`, () => {
     const result = read([chunk], options);
     assert.equal(result.problem?.code, code);
     result.reader.release();
   });
 }
 
-test("An inbox gives messages in order to one reader, and gives their bytes back when they are read", async () => {
+test("an inbox delivers messages in order to one reader, and releases their bytes as they are read", async () => {
   let granted = 0;
   const inbox = new MessageQueue<number>(
     (bytes) => (granted += bytes),
@@ -160,7 +160,7 @@ test("An inbox gives messages in order to one reader, and gives their bytes back
   assert.equal(granted, 30);
 });
 
-test("An inbox that ends with an error drops its messages and tells each reader", async () => {
+test("an inbox that ends with an error drops its messages and notifies each reader", async () => {
   let granted = 0;
   const inbox = new MessageQueue<number>(
     (bytes) => (granted += bytes),
@@ -175,7 +175,7 @@ test("An inbox that ends with an error drops its messages and tells each reader"
   assert.equal(inbox.add(2, 10, 20), true);
 });
 
-test("Leaving an iteration early is reported once and gives back the waiting bytes", async () => {
+test("leaving an iteration early is reported once and releases the queued bytes", async () => {
   let granted = 0;
   let abandoned = 0;
   const inbox = new MessageQueue<number>(
@@ -193,7 +193,7 @@ test("Leaving an iteration early is reported once and gives back the waiting byt
   assert.equal(abandoned, 1);
 });
 
-test("A reader that waits for a message is told when the iteration ends", async () => {
+test("a waiting reader is notified when the iteration ends", async () => {
   const inbox = new MessageQueue<number>(
     () => {},
     () => inbox.end(new Error("cancelled")),
@@ -203,7 +203,7 @@ test("A reader that waits for a message is told when the iteration ends", async 
   for (const next of waiting) assert.deepEqual(await next, { value: undefined, done: true });
 });
 
-test("A listener of an inbox receives the waiting messages, then the new ones, then the end", () => {
+test("an inbox listener receives the queued messages, then new ones, then the end", () => {
   const seen: unknown[] = [];
   let granted = 0;
   const inbox = new MessageQueue<number>(
@@ -218,7 +218,7 @@ test("A listener of an inbox receives the waiting messages, then the new ones, t
   assert.equal(granted, 10);
 });
 
-test("A budget never goes beyond its bound, nor beyond its parent's", () => {
+test("a budget never exceeds its own limit or its parent's", () => {
   const parent = new MemoryBudget(100);
   const one = new MemoryBudget(80, parent);
   const other = new MemoryBudget(80, parent);

@@ -1,9 +1,10 @@
 /**
- * A call, as the server sees it, from the head of the request to the trailers.
+ * The server side of a gRPC call, from request headers to trailers.
  *
- * If a unary handler returns a value and not a promise, the call is answered without allocating
- * anything for waiting. A call ends once: either with its trailers, or by cancellation (a reset,
- * its deadline, or a lost connection). After that, everything that its handler does is ignored.
+ * If a unary handler returns a plain value rather than a promise, the response is sent
+ * synchronously, with nothing allocated for waiting. A call ends exactly once, either with its
+ * trailers or by cancellation (a reset, its deadline or a lost connection). After that, anything
+ * that its handler does is ignored.
  */
 import {
   SEND_BYTES_HIGH,
@@ -35,7 +36,7 @@ import { statusFields } from "./status-fields.ts";
 const CONGESTED_BYTES: number = 1 << 20;
 const UNDECODABLE = Symbol("undecodable");
 
-/** A call of any kind. Handlers see it through the interface of their kind. */
+/** A call of any kind. Handlers see it through the interface for their kind. */
 export class ServerCall implements StreamListener, MessageSink, Expiring, LaterListener, DuplexStream<unknown, unknown> {
   deadlineAtMs: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
@@ -48,14 +49,14 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   /** Set if the call is unauthenticated. */
   readonly #ticket: Ticket | undefined;
   #headSent = false;
-  /** It is true if the trailers were sent or the call was cancelled. */
+  /** Whether the trailers were sent or the call was canceled. */
   #isSettled = false;
   #cancellation: RpcError | undefined = undefined;
-  /** Set if the handler has failed, or if its message could not be encoded. */
+  /** Set if the handler failed or its message could not be encoded. */
   #failure: RpcError | undefined = undefined;
   /**
-   * How many bytes the open call counts in the memory of the connection. They are given back when
-   * the call and its handler have ended.
+   * Bytes that the open call holds in the connection's budget, released once both the call and its
+   * handler have ended.
    */
   #heldBytes: number;
   /** Decoded only when the request has ended, so that its bytes are all that a waiting request holds. */
@@ -64,15 +65,15 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   requestBytes = 0;
   #hasRequest = false;
   /**
-   * It is true while the handler runs. The handler ends with its promise, or with the call if it
-   * returned none.
+   * Whether the handler is running. It ends when its promise settles or, if it returned none, with
+   * the call.
    */
   #isHandling = false;
   #returnedPromise = false;
   #inbox: MessageQueue<unknown> | undefined = undefined;
-  /** The bytes of the present frame whose messages wait in the inbox. */
+  /** Bytes of the current frame whose messages are queued in the inbox. */
   #deferred = 0;
-  /** When a check first found the request incomplete, and how many messages it had then. */
+  /** When a check first found the request incomplete, and its message count at that time. */
   #incompleteSinceMs = 0;
   #incompleteMessages = 0;
   #cancelCallbacks: ((reason: RpcError) => void)[] | undefined = undefined;
@@ -103,8 +104,8 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   /**
-   * Starts a handler that does not have to wait for the request. `end` means that the request has
-   * already ended.
+   * Starts the handler if it does not have to wait for a request message. `end` means that the
+   * request has already ended.
    */
   begin(end: boolean): void {
     if (this.#registration.method.kind === "bidi") {
@@ -122,10 +123,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     }
   }
 
-  /**
-   * Ends the call if its request, or a message of a stream of requests, has been incomplete for
-   * too long.
-   */
+  /** Fails the call if its request, or one message of a request stream, has been incomplete for too long. */
   checkRequest(nowMs: number, timeoutMs: number): void {
     const isStreaming = this.#inbox !== undefined;
     const isIncomplete = isStreaming ? !this.#reader.isBetweenMessages : !this.#isHandling;
@@ -140,7 +138,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   onHeaders(_block: HeaderBlock, _end: boolean): void {
-    // gRPC does not define trailers for requests. They only end the request.
+    // gRPC defines no request trailers, so they only end the request.
     this.#onRequestEnd();
   }
 
@@ -202,20 +200,16 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     return this.#hold(bytes.length);
   }
 
-  /** Counts a message that waits for its handler or for the end of its request. */
+  /** Charges the budget for a message that is waiting for its handler or for the end of its request. */
   #hold(bytes: number): boolean {
     if (this.#memory.take(bytes)) return true;
-    // The end of the call gives back all bytes, including these. So they are taken now, although
-    // that exceeds the bound for a moment.
+    // Ending the call releases these bytes too, so reserve them now, briefly exceeding the limit.
     this.#memory.takeAnyway(bytes);
     this.#reject(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many messages wait at the same time"));
     return false;
   }
 
-  /**
-   * Ends the inbox. If the handler's listener throws, the error is reported and has no other
-   * effect.
-   */
+  /** Ends the inbox. An exception from the handler's listener is reported and otherwise ignored. */
   #endInbox(error: RpcError | undefined): void {
     try {
       this.#inbox?.end(error);
@@ -248,22 +242,19 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     this.#reject(new RpcError(GrpcStatus.DEADLINE_EXCEEDED, "deadline exceeded"));
   }
 
-  /**
-   * Ends the call because of something that the client did or did not do. For the handler this is
-   * a cancellation.
-   */
+  /** Fails the call because of the client's behavior. The handler sees a cancellation. */
   #reject(error: RpcError): void {
     if (this.#isSettled) return;
-    // The client has caused work for nothing, as in an attack with rapid resets. So the connection
-    // is charged for it.
+    // The client caused wasted work, as in a rapid reset attack, so the connection is charged for
+    // it.
     const isCharged = this.#isHandling && error.code !== GrpcStatus.DEADLINE_EXCEEDED;
     const { connection, remoteEnded } = this.#stream;
     this.#sendStatus(error);
     this.#cancel(error);
     if (!isCharged) return;
     connection.chargeReset();
-    // For HTTP/2, a request that has ended normally earns credit. A second charge takes that
-    // credit back.
+    // The HTTP/2 layer credits a request that ended normally, so a second charge cancels that
+    // credit.
     if (remoteEnded) connection.chargeReset();
   }
 
@@ -330,7 +321,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     } else if (this.#isSettled) {
       this.#onHandlerEnd();
     }
-    // Otherwise the handler has returned nothing. The call stays open until end(), fail() or a
+    // Otherwise the handler returned nothing, and the call stays open until end(), fail() or
     // cancellation.
   }
 
@@ -361,8 +352,8 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   /**
-   * Sends a long message. Its bytes are made while it is sent, so the handler ends only after
-   * that.
+   * Streams a large message. The handler counts as running until all its bytes have been produced
+   * and sent.
    */
   #respondLong(message: LongMessage): void {
     this.#returnedPromise = true;
@@ -397,11 +388,11 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   /**
-   * Ends a call whose answer cannot be written, for example because there is no memory left.
+   * Aborts a call whose response cannot be written, for example for lack of memory.
    *
-   * A part of the answer may have been sent, so the client gets a reset and not a status. Nothing
-   * is thrown here, because some callers are promises and timers, where an exception would end the
-   * process.
+   * Part of the response may already have been sent, so the client gets a reset rather than a
+   * status. Never throws, because some callers are promise callbacks and timers, where an exception
+   * would crash the process.
    */
   #breakOff(error: unknown): void {
     this.#session.onHandlerFailure(error, this.#registration.method.path);
@@ -484,8 +475,8 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #whenQueued(belowBytes: number): Promise<void> {
     const error = this.#cancellation ?? this.#failure;
     if (error !== undefined) return Promise.reject(error);
-    // The promise does not resolve at once. Otherwise a handler that continues to send after the
-    // end of the call would block the event loop.
+    // Yield to the event loop, which a handler that keeps sending after the call has ended would
+    // otherwise starve.
     if (this.#isSettled) return new Promise((resolve) => setImmediate(resolve));
     if (this.#stream.queuedBytes < belowBytes) return Promise.resolve();
     this.#stream.wantsWritable = true;
@@ -495,7 +486,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   end(): void {
     if (this.#isSettled) return;
     this.sendHead();
-    // If the head could not be sent, the call has already ended.
+    // If the headers could not be sent, the call has already ended.
     if (this.isCancelled) return;
     this.#settle(undefined);
     try {
@@ -556,8 +547,8 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   /**
-   * Ends the call. `error` is given to a reader of the request, so that an incomplete request does
-   * not look complete.
+   * Ends the call. `error` is passed to the request's reader, so that a truncated request does not
+   * look complete.
    */
   #settle(error: RpcError | undefined): void {
     this.#isSettled = true;

@@ -1,6 +1,6 @@
 /**
- * Tests answers that cannot be written, for example because there is no memory left. The call
- * ends, but the process and the other calls continue.
+ * Tests responses that cannot be written, for example for lack of memory. The call fails, but the
+ * process and other calls continue.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -11,7 +11,7 @@ import type { RpcServer } from "./server.ts";
 import { GrpcStatus } from "./status.ts";
 import { until } from "../../host/test/until.ts";
 
-/** Returns bytes that throw when somebody tries to write them. */
+/** Returns bytes that throw when written. */
 function unwritable(): Uint8Array {
   return Object.defineProperty(new Uint8Array(3), "length", {
     get: () => {
@@ -42,7 +42,7 @@ const HANDLERS: Readonly<Record<string, (server: RpcServer) => void>> = {
 };
 
 for (const [name, add] of Object.entries(HANDLERS)) {
-  test(`An answer that cannot be written ends only its own call: ${name}`, async (context) => {
+  test(`an unwritable response fails only its own call: ${name}`, async (context) => {
     const { server, port, seen } = await startServer(context);
     add(server);
     const client = startClient(context, port);
@@ -60,7 +60,7 @@ for (const [name, add] of Object.entries(HANDLERS)) {
   });
 }
 
-test("A call whose answer finds no memory is told so", async (context) => {
+test("a call whose response cannot be allocated gets an error that says so", async (context) => {
   const { server, port } = await startServer(context);
   const fail = (): never => {
     throw new RangeError("Array buffer allocation failed");

@@ -1,4 +1,4 @@
-/** One connection of the gRPC server: what its calls share, and how many handlers are running. */
+/** Per-connection state of the gRPC server: what its calls share, and how many handlers are running. */
 import { TLSSocket } from "node:tls";
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
@@ -23,15 +23,15 @@ const NOT_GRPC_HEAD: readonly string[] = [":status", "415"];
 const BUSY_HEAD: readonly string[] = [":status", "503"];
 const TOO_LARGE_HEAD: readonly string[] = [":status", "431"];
 /**
- * About how much memory a call needs besides its headers and messages, from its head to the end of
- * its handler.
+ * Approximate overhead per call, excluding headers and messages, held from its headers until its
+ * handler ends.
  */
 const OPEN_CALL_BYTES = 1024;
 
 /** A connection is not read while so many of its tickets wait. One read could otherwise open a thousand requests. */
 const QUEUED_TICKETS_MAX = 4;
 
-/** A session reaches its server through this interface. */
+/** A session's interface to its server. */
 export interface SessionOwner {
   readonly registrations: ReadonlyMap<string, Registration>;
   readonly deadlines: Deadlines;
@@ -43,12 +43,12 @@ export interface SessionOwner {
   readonly requestTimeoutMs: number;
   readonly onHttpRequest: HttpRequestListener | undefined;
   readonly admission: AdmissionControl | undefined;
-  /** The number of running handlers on all connections. */
+  /** Number of running handlers across all connections. */
   running: number;
   onHandlerFailure(error: unknown, path: string): void;
 }
 
-/** A session holds what the calls of one connection share. */
+/** The state shared by the calls of one connection. */
 export class ServerSession {
   readonly head: HeaderTemplate = createHeaderTemplate(HEAD);
   readonly okTrailers: HeaderTemplate = createHeaderTemplate(OK_TRAILERS);
@@ -73,8 +73,8 @@ export class ServerSession {
     this.messageBytesMax = owner.messageBytesMax;
     this.deadlines = owner.deadlines;
     this.memory = new MemoryBudget(owner.connectionMemoryBytesMax, owner.memory);
-    // Streams that the client has reset do not count as open any more, but their handlers may
-    // still run.
+    // Streams that the client has reset no longer count as open, but their handlers may still be
+    // running.
     this.#handlersMax = connection.limits.concurrentStreamsMax * 2;
   }
 
@@ -92,7 +92,7 @@ export class ServerSession {
     this.#owner.onHandlerFailure(error, path);
   }
 
-  /** Ends the calls whose requests take too long to arrive. */
+  /** Fails calls whose requests take too long to arrive. */
   check(nowMs: number): void {
     const { requestTimeoutMs } = this.#owner;
     if (requestTimeoutMs === 0) return;
@@ -101,7 +101,7 @@ export class ServerSession {
     }
   }
 
-  /** Handles the head of a request. Returns the listener of its stream. */
+  /** Handles a request's headers and returns the listener for its stream. */
   onRequest(stream: Stream, block: HeaderBlock, end: boolean): StreamListener {
     const { admission } = this.#owner;
     const ticket = admission?.isActive === true ? admission.admit(this.#headersOf(block), () => evict(stream)) : undefined;
@@ -177,8 +177,8 @@ export class ServerSession {
       call.deadlineAtMs = performance.now() + timeoutMs;
       this.deadlines.add(call);
     }
-    // A call with a stream of requests starts its handler here, before the connection knows the
-    // listener. Nothing is delivered until then.
+    // A bidirectional call starts its handler here, before the connection knows the listener.
+    // Nothing is delivered until it does.
     stream.listener = call;
     call.begin(end);
     return call;
@@ -197,8 +197,7 @@ export class ServerSession {
   ): StreamListener {
     const { onHttpRequest } = this.#owner;
     const bodyBytesMax = limited?.ticket.bytesMax ?? this.#owner.bodyBytesMax;
-    // A listener must not receive a request with incomplete headers, because it would take them
-    // for complete.
+    // Never pass on truncated headers, which the listener would assume to be complete.
     if (onHttpRequest === undefined || block.oversized) {
       stream.sendHeaders(createHeaderTemplate(block.oversized ? TOO_LARGE_HEAD : NOT_GRPC_HEAD), undefined, true);
       return IGNORING_LISTENER;

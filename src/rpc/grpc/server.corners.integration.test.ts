@@ -1,4 +1,4 @@
-/** Tests rare cases of the protocol that ordinary calls and floods do not reach. */
+/** Tests protocol corner cases that ordinary calls and floods do not reach. */
 import assert from "node:assert/strict";
 import { connect as connectHttp2 } from "node:http2";
 import { createServer, type AddressInfo } from "node:net";
@@ -19,7 +19,7 @@ const END_STREAM = 1;
 const END_HEADERS = 4;
 const EMPTY = new Uint8Array(0);
 
-test("Trailers of a request end it", async (context) => {
+test("request trailers end the request", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   for (const [id, method] of [
@@ -42,7 +42,7 @@ for (const [name, parts] of [
   ["ends within a message", [frame(data, END_STREAM, 1, [0, 0, 0, 0, 9, 1])]],
   ["has two messages", [frame(data, END_STREAM, 1, Buffer.concat([grpcMessage(EMPTY), grpcMessage(EMPTY)]))]],
 ] as const) {
-  test(`A unary request that ${name} fails with INTERNAL`, async (context) => {
+  test(`a unary request that ${name} fails with INTERNAL`, async (context) => {
     const { port, server } = await startServer(context);
     const peer = await RawPeer.connect(port);
     peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo")), ...parts);
@@ -52,7 +52,7 @@ for (const [name, parts] of [
   });
 }
 
-test("A head that ends the request at once fails a unary call, and is an empty stream for others", async (context) => {
+test("headers that end the request fail a unary call, and are an empty stream for other calls", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   peer.send(frame(headers, END_HEADERS | END_STREAM, 1, peer.request("/test.Raw/Echo")));
@@ -63,7 +63,7 @@ test("A head that ends the request at once fails a unary call, and is an empty s
   peer.destroy();
 });
 
-test("An unknown encoding gives UNIMPLEMENTED and the list of supported ones", async (context) => {
+test("an unknown encoding yields UNIMPLEMENTED and the list of supported ones", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo", "grpc-encoding", "zstd")));
@@ -74,7 +74,7 @@ test("An unknown encoding gives UNIMPLEMENTED and the list of supported ones", a
   peer.destroy();
 });
 
-test("Data for a call that has ended is dropped while the answer waits for a window", async (context) => {
+test("data for an ended call is dropped while the response waits for a window", async (context) => {
   const { port, server } = await startServer(context);
   server.add({ ...Count, path: "/test.Raw/Early" }, async (call) => void call.send(new Uint8Array(1000)));
   const peer = await RawPeer.connect(port);
@@ -88,7 +88,7 @@ test("Data for a call that has ended is dropped while the answer waits for a win
   peer.destroy();
 });
 
-test("An error after some messages is sent in the trailers", async (context) => {
+test("an error after some messages is sent in the trailers", async (context) => {
   const { port, server } = await startServer(context);
   server.add({ ...Flood, path: "/test.Raw/Half" }, async (request, call) => {
     call.send(request);
@@ -100,8 +100,8 @@ test("An error after some messages is sent in the trailers", async (context) => 
   await assert.rejects(iterator.next(), { code: GrpcStatus.DATA_LOSS });
 });
 
-test("Unread messages count against connectionMemoryBytesMax, and are given back when their call ends", async (context) => {
-  // There is room for five messages and one open call with its headers, but for nothing more.
+test("unread messages count toward connectionMemoryBytesMax and are released when their call ends", async (context) => {
+  // Exactly enough for five messages and one open call with its headers.
   const { port, server } = await startServer(context, { connectionMemoryBytesMax: 52_200 });
   const peer = await RawPeer.connect(port);
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Ignore")));
@@ -120,7 +120,7 @@ test("Unread messages count against connectionMemoryBytesMax, and are given back
   peer.destroy();
 });
 
-test("Responses that clients do not accept are bounded for all connections together (sendMemoryBytesMax)", async (context) => {
+test("unread responses are limited across all connections (sendMemoryBytesMax)", async (context) => {
   const { port } = await startServer(context, { sendMemoryBytesMax: 25_000 });
   const peers = await Promise.all([1, 2, 3].map(() => RawPeer.connect(port)));
   for (const peer of peers) {
@@ -133,7 +133,7 @@ test("Responses that clients do not accept are bounded for all connections toget
     if (peer !== peers[2]) assert.equal(await peer.sync(), true);
   }
   assert.equal(await peers[2]!.resetCode(1), Http2ErrorCode.ENHANCE_YOUR_CALM);
-  // Calls that end give their memory back.
+  // Ended calls release their memory.
   for (const peer of peers.slice(0, 2)) peer.destroy();
   const last = peers[2]!;
   await until(() => peers[0]!.isClosed && peers[1]!.isClosed);
@@ -149,7 +149,7 @@ test("Responses that clients do not accept are bounded for all connections toget
   last.destroy();
 });
 
-test("A frame for a stream that ended long ago resets it, not the connection", async (context) => {
+test("a frame for a long-closed stream resets the stream, not the connection", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   for (let id = 1; id < 1200; id += 2) {
@@ -162,7 +162,7 @@ test("A frame for a stream that ended long ago resets it, not the connection", a
   peer.destroy();
 });
 
-test("A peer may shrink the header table at any time", async (context) => {
+test("a peer may shrink the header table at any time", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   let id = 1;
@@ -177,7 +177,7 @@ test("A peer may shrink the header table at any time", async (context) => {
   peer.destroy();
 });
 
-test("A server can drain a connection even if the peer answers no ping", async (context) => {
+test("a server can drain a connection even if the peer never acknowledges a ping", async (context) => {
   const { port, server } = await startServer(context);
   let finish = (): void => {};
   server.add({ ...Echo, path: "/test.Raw/Slow" }, () => new Promise((resolve) => (finish = () => resolve(EMPTY))));
@@ -185,7 +185,8 @@ test("A server can drain a connection even if the peer answers no ping", async (
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Slow")), frame(data, END_STREAM, 1, grpcMessage(EMPTY)));
   await until(() => server.runningCalls === 1);
   const closing = server.close({ graceMs: 60_000 });
-  // The server waits two seconds for the answer to its ping. After that, only the call is left.
+  // The server waits two seconds for its ping to be acknowledged. After that, only the call
+  // remains.
   assert.equal(await peer.goawayCode(), Http2ErrorCode.NO_ERROR);
   assert.equal(await peer.goawayCode(), Http2ErrorCode.NO_ERROR);
   finish();
@@ -193,7 +194,7 @@ test("A server can drain a connection even if the peer answers no ping", async (
   assert.equal(server.connections, 0);
 });
 
-test("A connection that was accepted elsewhere is served", async (context) => {
+test("a connection accepted elsewhere is served", async (context) => {
   const server = new RpcServer().add(Echo, (request) => request);
   const front = createServer((socket) => server.accept(socket));
   await new Promise<void>((resolve) => front.listen(0, "127.0.0.1", resolve));
@@ -203,7 +204,7 @@ test("A connection that was accepted elsewhere is served", async (context) => {
   assert.equal((await client.unary(Echo, Buffer.alloc(4))).length, 4);
 });
 
-test("A TLS server without HTTP/2 is refused, and an interrupted handshake has no other effect", async (context) => {
+test("a TLS server without HTTP/2 is rejected, and an interrupted handshake has no other effect", async (context) => {
   const http1 = createTlsServer({ cert: CERTIFICATE, key: KEY, ALPNProtocols: ["http/1.1"] });
   await new Promise<void>((resolve) => http1.listen(0, "127.0.0.1", resolve));
   context.after(() => http1.close());
@@ -217,7 +218,7 @@ test("A TLS server without HTTP/2 is refused, and an interrupted handshake has n
   assert.equal((await client.unary(Echo, EMPTY)).length, 0);
 });
 
-test("A plain request that does not arrive ends with 408, and one with trailers is served", async (context) => {
+test("an incomplete plain request ends with 408, and one with trailers is served", async (context) => {
   const seen: string[] = [];
   const { port } = await startServer(context, {
     requestTimeoutMs: 60,
@@ -244,7 +245,7 @@ test("A plain request that does not arrive ends with 408, and one with trailers 
   for await (const chunk of trailing) text += String(chunk);
   assert.equal(text, "part");
   assert.deepEqual(seen, ["4 c"]);
-  // A request that is cancelled before it is complete is never delivered.
+  // A request canceled before it is complete is never delivered.
   const given = session.request({ ":method": "POST", ":path": "/" });
   given.on("error", () => {});
   given.write("beginning");
@@ -253,7 +254,7 @@ test("A plain request that does not arrive ends with 408, and one with trailers 
   assert.equal(seen.length, 1);
 });
 
-test("A server that answers a stream before it has ended leaves the client at rest", async (context) => {
+test("a server that responds before a stream has ended leaves the client idle", async (context) => {
   const { port, server } = await startServer(context);
   server.add({ ...Chat, path: "/test.Raw/Short" }, async () => {});
   const client = startClient(context, port);
@@ -265,7 +266,7 @@ test("A server that answers a stream before it has ended leaves the client at re
   assert.equal((await client.unary(Echo, EMPTY)).length, 0);
 });
 
-test("RST_STREAM with REFUSED_STREAM from a client is like any other reset", async (context) => {
+test("RST_STREAM with REFUSED_STREAM from a client is treated like any other reset", async (context) => {
   const { port, server, seen } = await startServer(context);
   const peer = await RawPeer.connect(port);
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Hang")), frame(data, END_STREAM, 1, grpcMessage(EMPTY)));

@@ -1,6 +1,6 @@
 /**
- * Tests hostile clients. Each limit must end their connection, memory must stay bounded, and
- * others must be served.
+ * Tests hostile clients. Each limit must close their connection, while memory stays bounded and
+ * other clients are served.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -17,10 +17,7 @@ const END_HEADERS = 4;
 const EMPTY = new Uint8Array(0);
 const LARGE = new Uint8Array(16_000);
 
-/**
- * Sends the same bytes until the connection ends, at most `times` times. Returns the code of the
- * GOAWAY.
- */
+/** Repeatedly sends bytes until the connection closes, at most `times` times. Returns the GOAWAY code. */
 async function flood(peer: RawPeer, times: number, part: (i: number) => Uint8Array): Promise<number | "closed"> {
   for (let i = 0; i < times && !peer.isClosed; i++) {
     const more = peer.socket.write(part(i));
@@ -46,7 +43,7 @@ const FLOODS: readonly (readonly [string, (peer: RawPeer, i: number) => Uint8Arr
   [
     "DATA for a stream that was reset",
     (peer, i) =>
-      // The first frame is free, because the window of the stream allowed it before the reset.
+      // The first frame is free because the stream's window allowed it before the reset.
       i === 0
         ? Buffer.concat([open(peer, "Count"), frame(headers, END_HEADERS, 1, peer.block("a", "b"))])
         : frame(data, 0, 1, LARGE),
@@ -62,7 +59,7 @@ function open(peer: RawPeer, method: string, id = 1): Buffer {
 }
 
 for (const [name, part] of FLOODS) {
-  test(`A flood of ${name} ends with ENHANCE_YOUR_CALM after controlFramesBurst`, async (context) => {
+  test(`a flood of ${name} ends with ENHANCE_YOUR_CALM after controlFramesBurst`, async (context) => {
     const { port, server } = await startServer(context, { limits: { controlFramesBurst: 100, controlFramesPerSecond: 0 } });
     const peer = await RawPeer.connect(port);
     assert.equal(await flood(peer, 300, (i) => part(peer, i)), Http2ErrorCode.ENHANCE_YOUR_CALM);
@@ -70,7 +67,7 @@ for (const [name, part] of FLOODS) {
   });
 }
 
-test("Useful work pays for control frames, so a peer may acknowledge each message without end", async (context) => {
+test("useful work earns control frame budget, so a peer can acknowledge every message indefinitely", async (context) => {
   const { port } = await startServer(context, { limits: { controlFramesBurst: 20, controlFramesPerSecond: 0 } });
   const peer = await RawPeer.connect(port);
   const message = grpcMessage(Buffer.alloc(100));
@@ -82,7 +79,7 @@ test("Useful work pays for control frames, so a peer may acknowledge each messag
   peer.destroy();
 });
 
-test("Rapid reset ends with ENHANCE_YOUR_CALM after resetsBurst, and the number of running handlers is bounded", async (context) => {
+test("rapid reset ends with ENHANCE_YOUR_CALM after resetsBurst, and running handlers stay bounded", async (context) => {
   const { port, server } = await startServer(context, {
     limits: { resetsBurst: 200, resetsPerSecond: 0, concurrentStreamsMax: 10 },
   });
@@ -104,27 +101,27 @@ test("Rapid reset ends with ENHANCE_YOUR_CALM after resetsBurst, and the number 
   assert.equal(runningMax, 20);
 });
 
-test("Streams that the peer makes us reset count like its own resets", async (context) => {
+test("resets that the peer provokes count like its own", async (context) => {
   const { port } = await startServer(context, { limits: { resetsBurst: 100, resetsPerSecond: 0 } });
   const peer = await RawPeer.connect(port);
   const code = await flood(peer, 1000, (i) => frame(headers, END_HEADERS | END_STREAM, i * 2 + 1, peer.block(":method", "GET")));
   assert.equal(code, Http2ErrorCode.ENHANCE_YOUR_CALM);
 });
 
-test("A flood of CONTINUATIONs ends with ENHANCE_YOUR_CALM after continuationFramesMax", async (context) => {
+test("a CONTINUATION flood ends with ENHANCE_YOUR_CALM after continuationFramesMax", async (context) => {
   const { port } = await startServer(context, { limits: { continuationFramesMax: 5, frameTimeoutMs: 600_000 } });
   const peer = await RawPeer.connect(port);
   assert.equal(await flood(peer, 100, (i) => frame(i === 0 ? headers : continuation, 0, 1)), Http2ErrorCode.ENHANCE_YOUR_CALM);
 });
 
-test("A header block beyond headerBlockBytesMax ends with ENHANCE_YOUR_CALM, before it is decoded", async (context) => {
+test("a header block above headerBlockBytesMax ends with ENHANCE_YOUR_CALM before it is decoded", async (context) => {
   const { port } = await startServer(context, { limits: { headerBlockBytesMax: 20_000, frameTimeoutMs: 600_000 } });
   const peer = await RawPeer.connect(port);
   const code = await flood(peer, 100, (i) => frame(i === 0 ? headers : continuation, 0, 1, Buffer.alloc(10_000, 0x82)));
   assert.equal(code, Http2ErrorCode.ENHANCE_YOUR_CALM);
 });
 
-test("An HPACK bomb makes its call fail and takes no more memory than the limit of the list", async (context) => {
+test("an HPACK bomb fails its call and uses no more memory than the header list limit", async (context) => {
   const { port, server } = await startServer(context);
   const peer = await RawPeer.connect(port);
   const entry = Buffer.concat([Buffer.from([0x40, 1, 0x61, 0x7f, 0x81, 0x1e]), Buffer.alloc(4000, 0x62)]);
@@ -139,12 +136,12 @@ test("An HPACK bomb makes its call fail and takes no more memory than the limit 
   peer.destroy();
 });
 
-test("Headers above headerListBytesMax make their call fail, and the connection stays open", async (context) => {
+test("headers above headerListBytesMax fail their call, and the connection stays open", async (context) => {
   const { port } = await startServer(context, { limits: { headerListBytesMax: 1000 } });
   const peer = await RawPeer.connect(port);
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Echo", "x-long", "y".repeat(2000))));
   assert.equal((await peer.headers(1))?.get("grpc-status"), "8");
-  // In this case, the limit leaves nothing that could be answered.
+  // Here, truncation leaves no request to respond to.
   peer.send(frame(headers, END_HEADERS, 3, peer.block("x-long", "y".repeat(2000), ":path", "/")));
   assert.equal(await peer.resetCode(3), Http2ErrorCode.ENHANCE_YOUR_CALM);
   assert.equal(await peer.sync(), true);
@@ -211,7 +208,7 @@ const SILENCES: readonly (readonly [
 ];
 
 for (const [name, code, limits, parts, greet] of SILENCES) {
-  test(`A peer that ${name} ends with ${typeof code === "number" ? errorCodeName(code) : "a closed connection"}`, async (context) => {
+  test(`a peer that ${name} ends with ${typeof code === "number" ? errorCodeName(code) : "a closed connection"}`, async (context) => {
     const { port, server } = await startServer(context, { limits: limits! });
     const peer = await RawPeer.connect(port, greet);
     for (const part of parts(peer)) peer.send(part);
@@ -221,7 +218,7 @@ for (const [name, code, limits, parts, greet] of SILENCES) {
   });
 }
 
-test("A half-open connection is noticed even if it has open calls", async (context) => {
+test("a half-open connection is detected even if it has open calls", async (context) => {
   const { port, server, seen } = await startServer(context, { limits: { keepaliveTimeMs: 50, keepaliveTimeoutMs: 50 } });
   const peer = await RawPeer.connect(port);
   peer.send(open(peer, "Hang"), frame(data, END_STREAM, 1, grpcMessage(EMPTY)));
@@ -230,7 +227,7 @@ test("A half-open connection is noticed even if it has open calls", async (conte
   peer.destroy();
 });
 
-test("A peer that answers pings stays connected, even if it sends nothing else", async (context) => {
+test("a peer that acknowledges pings stays connected even if it sends nothing else", async (context) => {
   const { port, server } = await startServer(context, { limits: { keepaliveTimeMs: 30, keepaliveTimeoutMs: 5000 } });
   const peer = await RawPeer.connect(port);
   for (let i = 0; i < 4; i++) {
@@ -241,12 +238,12 @@ test("A peer that answers pings stays connected, even if it sends nothing else",
   peer.destroy();
 });
 
-test("A request that arrives slowly and never ends fails after requestTimeoutMs, whatever else its connection does", async (context) => {
+test("a trickling request fails after requestTimeoutMs, whatever else its connection does", async (context) => {
   const { port, server } = await startServer(context, { requestTimeoutMs: 80 });
   const peer = await RawPeer.connect(port);
   peer.send(open(peer, "Echo"), frame(data, 0, 1, grpcMessage(new Uint8Array(1000)).subarray(0, 10)));
   peer.send(open(peer, "Count", 3), frame(data, 0, 3, grpcMessage(new Uint8Array(1000)).subarray(0, 10)));
-  // A stream of requests may pause between two messages.
+  // A request stream may pause between messages.
   peer.send(open(peer, "Count", 5), frame(data, 0, 5, grpcMessage(new Uint8Array(10))));
   let isOver = false;
   const trickle = (): void => {
@@ -255,7 +252,7 @@ test("A request that arrives slowly and never ends fails after requestTimeoutMs,
     setTimeout(trickle, 10);
   };
   trickle();
-  // No head was sent for either call, so each gets only a status.
+  // No response headers were sent for either call, so each gets only a status.
   const one = await peer.headers(1);
   isOver = true;
   assert.equal(one?.get("grpc-status"), "4");
@@ -263,7 +260,7 @@ test("A request that arrives slowly and never ends fails after requestTimeoutMs,
   peer.destroy();
 });
 
-test("A slow reader stops its own streams and nothing else, then is destroyed (writeTimeoutMs)", async (context) => {
+test("a slow reader stalls only its own streams and is then disconnected (writeTimeoutMs)", async (context) => {
   const { port, server } = await startServer(context, { limits: { writeTimeoutMs: 200 } });
   let sentBytes = 0;
   server.add({ ...Echo, path: "/test.Raw/Endless", kind: "serverStream" }, async (_request, call) => {
@@ -283,14 +280,13 @@ test("A slow reader stops its own streams and nothing else, then is destroyed (w
   const client = startClient(context, port);
   assert.equal((await client.unary(Echo, Buffer.from("hi"))).length, 2);
   await until(() => server.runningCalls === 0);
-  // This is what the operating system buffers, and a little more. The windows would have allowed
-  // two gigabytes.
+  // Slightly more than the OS buffers. The windows would have allowed two gigabytes.
   assert.ok(sentBytes < 30_000_000, String(sentBytes));
   assert.equal(server.connections, 1);
   peer.destroy();
 });
 
-test("A peer that grants no window loses its stream after windowTimeoutMs, not its connection", async (context) => {
+test("a peer that grants no window loses its stream after windowTimeoutMs, but not its connection", async (context) => {
   const { port } = await startServer(context, { limits: { windowTimeoutMs: 80 } });
   const peer = await RawPeer.connect(port);
   peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0)));
@@ -300,7 +296,7 @@ test("A peer that grants no window loses its stream after windowTimeoutMs, not i
   peer.destroy();
 });
 
-test("A peer cannot pay for windows of one byte with the frames that they cause", async (context) => {
+test("a peer cannot earn budget from the frames that its one-byte windows cause", async (context) => {
   const { port } = await startServer(context, { limits: { controlFramesBurst: 100, controlFramesPerSecond: 0 } });
   const peer = await RawPeer.connect(port);
   peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0)));
@@ -308,14 +304,14 @@ test("A peer cannot pay for windows of one byte with the frames that they cause"
   assert.equal(await flood(peer, 1000, () => frame(windowUpdate, 0, 1, number32(1))), Http2ErrorCode.ENHANCE_YOUR_CALM);
 });
 
-test("The server stops reading if the peer causes many answers and does not read them (outputBytesMax)", async (context) => {
+test("the server stops reading from a peer that triggers many responses without reading them (outputBytesMax)", async (context) => {
   const limits = { controlFramesBurst: 100_000_000, outputBytesMax: 100_000, outputBytesHigh: 50_000, writeTimeoutMs: 300 };
   const { port, server } = await startServer(context, { limits });
   const peer = await RawPeer.connect(port);
   peer.socket.pause();
   const pings = Buffer.concat(Array.from({ length: 1000 }, () => frame(ping, 0, 0, new Uint8Array(8))));
-  // The test writes until the buffers of both sides are full. The server then stops reading,
-  // because it could not write its answers.
+  // Write until both sides' buffers are full. The server then stops reading because it cannot write
+  // its responses.
   let isStuck = false;
   while (!isStuck && !peer.isClosed) {
     isStuck = !peer.socket.write(pings) && peer.socket.writableLength > 5_000_000;
@@ -326,7 +322,7 @@ test("The server stops reading if the peer causes many answers and does not read
   peer.destroy();
 });
 
-test("Calls beyond callsMax fail with RESOURCE_EXHAUSTED", async (context) => {
+test("calls beyond callsMax fail with RESOURCE_EXHAUSTED", async (context) => {
   const { port, server } = await startServer(context, { callsMax: 2 });
   const peer = await RawPeer.connect(port);
   for (const id of [1, 3]) peer.send(open(peer, "Hang", id), frame(data, END_STREAM, id, grpcMessage(EMPTY)));
@@ -336,7 +332,7 @@ test("Calls beyond callsMax fail with RESOURCE_EXHAUSTED", async (context) => {
   peer.destroy();
 });
 
-test("A peer that vanishes at any moment leaves no memory behind", async (context) => {
+test("a peer that vanishes at any point leaks no memory", async (context) => {
   const { port, server } = await startServer(context);
   const whole = (peer: RawPeer): Buffer =>
     Buffer.concat([
@@ -356,7 +352,7 @@ test("A peer that vanishes at any moment leaves no memory behind", async (contex
   await until(() => server.runningCalls === 0 && server.memoryBytes === 0 && server.connections <= 1);
 });
 
-test("A call counts as a reset if the client breaks the rules of gRPC while its handler runs", async (context) => {
+test("a call counts as a reset if the client violates the gRPC protocol while its handler runs", async (context) => {
   const { port, server } = await startServer(context, { limits: { resetsBurst: 50, resetsPerSecond: 0 } });
   let runningMax = 0;
   server.add({ ...Echo, path: "/test.Raw/StubbornStream", kind: "bidi" }, () => {
@@ -371,12 +367,12 @@ test("A call counts as a reset if the client breaks the rules of gRPC while its 
   assert.ok(runningMax <= 51, String(runningMax));
 });
 
-test("Compressed messages that expand enormously end with ENHANCE_YOUR_CALM, those that expand much do not", async (context) => {
+test("messages with an extreme compression ratio end with ENHANCE_YOUR_CALM, but merely high ratios do not", async (context) => {
   const { port, server } = await startServer(context, { limits: { controlFramesBurst: 40, controlFramesPerSecond: 0 } });
   for (const [bytes, times] of [
     [271_828, 100],
     [4_000_000, 4],
-    // These messages exceed the limit. Each makes its call fail and is charged too.
+    // These messages exceed the limit. Each fails its call and is also charged.
     [6_000_000, 4],
   ] as const) {
     const peer = await RawPeer.connect(port);

@@ -1,6 +1,6 @@
 /**
- * Tests how much memory clients can make a server hold. Every byte counts, and at the limit a call
- * fails and not the server.
+ * Tests how much memory clients can make a server hold. Every byte is accounted for, and at the
+ * limit the call fails rather than the server.
  */
 import assert from "node:assert/strict";
 import type { Socket } from "node:net";
@@ -21,7 +21,7 @@ function open(peer: RawPeer, method: string, id = 1): Buffer {
   return frame(headers, END_HEADERS, id, peer.request(`/test.Raw/${method}`));
 }
 
-test("The call of a handler that does not wait fails at sendQueueBytesMax", async (context) => {
+test("a handler that ignores backpressure has its call fail at sendQueueBytesMax", async (context) => {
   const { port, server } = await startServer(context, { limits: { sendQueueBytesMax: 1_000_000 } });
   let refusedAt = 0;
   server.add({ ...Echo, path: "/test.Raw/Careless", kind: "serverStream" }, async (_request, call) => {
@@ -38,7 +38,7 @@ test("The call of a handler that does not wait fails at sendQueueBytesMax", asyn
   peer.destroy();
 });
 
-test("A message above messageBytesMax makes its call fail as soon as its length is read", async (context) => {
+test("a message above messageBytesMax fails its call as soon as its length is read", async (context) => {
   const { port } = await startServer(context, { messageBytesMax: 1000 });
   const peer = await RawPeer.connect(port);
   peer.send(open(peer, "Echo"), frame(data, 0, 1, Buffer.from([0, 0, 0, 3, 0xe9])));
@@ -48,7 +48,7 @@ test("A message above messageBytesMax makes its call fail as soon as its length 
   peer.destroy();
 });
 
-test("Memory is allocated for received bytes, not for the stated length, and is bounded (connectionMemoryBytesMax)", async (context) => {
+test("memory is allocated for received bytes rather than the declared length, and is limited (connectionMemoryBytesMax)", async (context) => {
   const { port, server } = await startServer(context, { connectionMemoryBytesMax: 70_000 });
   const peer = await RawPeer.connect(port);
   const claim = Buffer.concat([Buffer.from([0, 0, 0x30, 0, 0]), Buffer.alloc(10)]);
@@ -58,7 +58,7 @@ test("Memory is allocated for received bytes, not for the stated length, and is 
   for (let id = 1; id <= 19; id += 2) peer.send(frame(data, 0, id, claim));
   assert.equal(await peer.sync(), true);
   assert.equal(server.memoryBytes, openBytes + 10 * 4096);
-  // The buffers of three streams can grow, but not that of the fourth.
+  // Three streams' buffers can grow, but not the fourth's.
   for (let id = 1; id <= 7; id += 2) peer.send(frame(data, 0, id, Buffer.alloc(9000)));
   assert.equal((await peer.headers(7))?.get("grpc-status"), "8");
   assert.ok(server.memoryBytes <= 70_000);
@@ -66,7 +66,7 @@ test("Memory is allocated for received bytes, not for the stated length, and is 
   await until(() => server.memoryBytes === 0);
 });
 
-test("Incomplete messages of all connections are bounded together (memoryBytesMax)", async (context) => {
+test("incomplete messages are limited across all connections (memoryBytesMax)", async (context) => {
   const { port, server } = await startServer(context, { memoryBytesMax: 12_000 });
   const claim = Buffer.concat([Buffer.from([0, 0, 0x30, 0, 0]), Buffer.alloc(10)]);
   const peers = await Promise.all([1, 2, 3].map(() => RawPeer.connect(port)));
@@ -79,7 +79,7 @@ test("Incomplete messages of all connections are bounded together (memoryBytesMa
   await until(() => server.memoryBytes === 0);
 });
 
-test("A gzip bomb fails its call at the message limit", async (context) => {
+test("a gzip bomb fails its call at the message limit", async (context) => {
   const { port } = await startServer(context, { messageBytesMax: 100_000 });
   const peer = await RawPeer.connect(port);
   const bomb = gzipSync(Buffer.alloc(50_000_000));
@@ -91,7 +91,7 @@ test("A gzip bomb fails its call at the message limit", async (context) => {
   peer.destroy();
 });
 
-test("Open calls count with their headers, so that many of them with large headers end at connectionMemoryBytesMax", async (context) => {
+test("the headers of open calls count toward connectionMemoryBytesMax", async (context) => {
   const { port, server } = await startServer(context, { connectionMemoryBytesMax: 100_000 });
   const peer = await RawPeer.connect(port);
   const openLarge = (id: number): Buffer =>
@@ -99,13 +99,13 @@ test("Open calls count with their headers, so that many of them with large heade
   for (let id = 1; id <= 19; id += 2) peer.send(openLarge(id));
   assert.equal((await peer.headers(19))?.get("grpc-status"), "8");
   assert.equal(server.runningCalls, 8);
-  // A cancelled call counts until its handler has ended.
+  // A canceled call counts until its handler finishes.
   for (let id = 1; id <= 15; id += 2) peer.send(frame(rstStream, 0, id, number32(8)));
   await until(() => server.memoryBytes === 0 && server.runningCalls === 0);
   peer.destroy();
 });
 
-test("Messages without content count while they wait", async (context) => {
+test("empty messages count while they are queued", async (context) => {
   const { port, server } = await startServer(context, { connectionMemoryBytesMax: 50_000 });
   const peer = await RawPeer.connect(port);
   peer.send(open(peer, "Ignore"), frame(data, 0, 1, Buffer.alloc(5000)));
@@ -114,15 +114,15 @@ test("Messages without content count while they wait", async (context) => {
   peer.destroy();
 });
 
-test("Unread answers are bounded for all connections together (sendMemoryBytesMax)", async (context) => {
+test("unread responses are limited across all connections (sendMemoryBytesMax)", async (context) => {
   const limits = { outputBytesMax: 10_000_000, outputBytesHigh: 50_000, controlFramesBurst: 1_000_000 };
   const { server } = await startServer(context, { limits, sendMemoryBytesMax: 250_000, requestTimeoutMs: 20 });
   const pings = Buffer.concat(Array.from({ length: 5000 }, () => frame(FrameType.ping, 0, 0, new Uint8Array(8))));
   const sockets = [1, 2, 3, 4].map(() => new SlowSocket());
   for (const [i, socket] of sockets.entries()) {
     server.accept(socket as unknown as Socket);
-    // Three connections with 85,000 waiting bytes each are too many, so one of them is destroyed.
-    // The fourth has almost none.
+    // Three connections with 85,000 queued bytes each exceed the limit, so one is destroyed. The
+    // fourth has almost none.
     socket.push(Buffer.concat([CLIENT_PREFACE, frame(settings, 0, 0), frame(settings, 1, 0), ...(i === 3 ? [] : [pings])]));
   }
   await until(() => server.connections === 3);

@@ -1,6 +1,6 @@
 /**
- * Tests requests on a gRPC port that are not gRPC: HTTP/1.1 connections that are handed over,
- * plain HTTP/2 requests, and hostile ones of both kinds.
+ * Tests non-gRPC requests on a gRPC port: HTTP/1.1 connections that are handed off, plain HTTP/2
+ * requests, and hostile ones of both kinds.
  */
 import assert from "node:assert/strict";
 import { createServer as createHttp1Server } from "node:http";
@@ -16,7 +16,7 @@ import { until } from "../../host/test/until.ts";
 const { data, headers } = FrameType;
 const EMPTY = new Uint8Array(0);
 
-/** Returns everything that the socket receives until it is closed. */
+/** Returns everything that the socket receives until it closes. */
 async function readAll(socket: Socket): Promise<string> {
   let text = "";
   socket.on("error", () => {});
@@ -31,7 +31,7 @@ function socketOf(context: TestContext, port: number): Socket {
   return socket;
 }
 
-test("An HTTP/1.1 request reaches its server complete, even if it arrives byte by byte or begins like the preface", async (context) => {
+test("an HTTP/1.1 request reaches its server intact, even if it arrives byte by byte or starts like the preface", async (context) => {
   const seen: string[] = [];
   const http1 = createHttp1Server((request, response) => {
     let body = "";
@@ -60,15 +60,15 @@ test("An HTTP/1.1 request reaches its server complete, even if it arrives byte b
   for (const start of [0, 5, 15, 20, 23]) {
     const socket = socketOf(context, port);
     const reading = readAll(socket);
-    // The bytes begin like the preface and then differ. node:http does not know this method and
-    // closes the connection.
+    // The bytes start like the preface and then diverge. node:http does not recognize this method
+    // and closes the connection.
     socket.write(Buffer.concat([CLIENT_PREFACE.subarray(0, start), Buffer.from("XXXX\r\n\r\n")]));
     assert.doesNotMatch(await reading, /200/);
   }
   assert.equal(server.connections, 0);
 });
 
-test("The preface may arrive byte by byte", async (context) => {
+test("the preface may arrive byte by byte", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port, false);
   for (const byte of Buffer.concat([CLIENT_PREFACE, frame(FrameType.settings, 0, 0)])) {
@@ -79,7 +79,7 @@ test("The preface may arrive byte by byte", async (context) => {
   peer.destroy();
 });
 
-test("A TLS client without ALPN is served according to its first bytes, and one with HTTP/1.1 only by that", async (context) => {
+test("a TLS client without ALPN is routed by its first bytes, and one that negotiates HTTP/1.1 gets only that", async (context) => {
   const http1 = createHttp1Server((_request, response) => response.end("one"));
   const tls = { cert: CERTIFICATE, key: KEY };
   const { port } = await startServer(context, { tls, http1 });
@@ -88,7 +88,7 @@ test("A TLS client without ALPN is served according to its first bytes, and one 
   for (const [options, expected] of [
     [{}, /200 OK/],
     [{ ALPNProtocols: ["http/1.1"] }, /200 OK/],
-    // A client that has chosen HTTP/1.1 and then uses HTTP/2 is not understood.
+    // A client that negotiates HTTP/1.1 and then speaks HTTP/2 is not understood.
     [{ ALPNProtocols: ["http/1.1"], says: CLIENT_PREFACE }, /400/],
   ] as const) {
     const socket = connectTls({ port, host: "127.0.0.1", ca: CERTIFICATE, ...options });
@@ -96,7 +96,7 @@ test("A TLS client without ALPN is served according to its first bytes, and one 
     socket.write("says" in options ? options.says : get);
     assert.match(await readAll(socket), expected);
   }
-  // Without a server for HTTP/1.1, the connection is refused in the handshake or closed.
+  // Without an HTTP/1.1 server, the connection is rejected in the handshake or closed.
   const refused = connectTls({ port: onlyHttp2, host: "127.0.0.1", ca: CERTIFICATE, ALPNProtocols: ["http/1.1"] });
   assert.equal(await readAll(refused), "");
   const closed = connectTls({ port: onlyHttp2, host: "127.0.0.1", ca: CERTIFICATE });
@@ -104,7 +104,7 @@ test("A TLS client without ALPN is served according to its first bytes, and one 
   assert.equal(await readAll(closed), "");
 });
 
-test("A plain request whose headers were cut off at the limit is answered with 431, and its listener never sees it", async (context) => {
+test("a plain request with oversized headers gets 431 and never reaches its listener", async (context) => {
   let seen = 0;
   const { port, server } = await startServer(context, {
     limits: { headerListBytesMax: 1000 },
@@ -124,7 +124,7 @@ test("A plain request whose headers were cut off at the limit is answered with 4
   peer.destroy();
 });
 
-test("A body in frames of one byte takes no more memory than one in a single frame, and counts until it is answered", async (context) => {
+test("a body in one-byte frames uses no more memory than a single frame, and counts until the response is sent", async (context) => {
   let body: Buffer | undefined;
   let respond = (): void => {};
   const { port, server } = await startServer(context, {
@@ -156,7 +156,7 @@ test("A body in frames of one byte takes no more memory than one in a single fra
   peer.destroy();
 });
 
-test("Plain requests above connectionMemoryBytesMax are answered with 503 or 413, and give their memory back", async (context) => {
+test("plain requests above connectionMemoryBytesMax get 503 or 413 and release their memory", async (context) => {
   const { port, server } = await startServer(context, { connectionMemoryBytesMax: 5000, onHttpRequest: () => {} });
   const peer = await RawPeer.connect(port);
   const post = (id: number): Buffer =>

@@ -1,7 +1,7 @@
 /**
- * The gRPC server: its connections, and the table of methods. Its owner listens and gives it the
- * connections. Those with HTTP/1.1 go to a server of node:http, and plain HTTP/2 requests go to a
- * callback. The server logs nothing, handles no process signals, and has no global state.
+ * The gRPC server: its connections and its method table. The owner listens and passes in accepted
+ * sockets. HTTP/1.1 connections go to a node:http server, and plain HTTP/2 requests go to a
+ * callback. The server does no logging, handles no process signals and has no global state.
  */
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import type { Server as HttpServer } from "node:http";
@@ -23,58 +23,48 @@ import { sniffProtocol } from "./protocol-sniffer.ts";
 import type { Handlers, Registration } from "./handler.ts";
 import { ServerSession, type SessionOwner } from "./server-session.ts";
 
-/** The options of a server. */
 export interface RpcServerOptions {
-  /** The limits of each connection. */
+  /** Per-connection limits. */
   readonly limits?: Partial<Http2Limits>;
-  /**
-   * The largest number of running handlers. Further calls fail with RESOURCE_EXHAUSTED. Default:
-   * 100,000.
-   */
+  /** Maximum number of running handlers. Further calls fail with RESOURCE_EXHAUSTED. Default: 100,000. */
   readonly callsMax?: number;
   /**
-   * How long a request may take to arrive. If it has one message, the time runs from its head to
-   * its end. If it is a stream, the time runs for each message. A call that takes longer fails
-   * with DEADLINE_EXCEEDED. 0 means no limit. Default: 60,000.
+   * Time limit for receiving a request: from headers to end for a single message, and per message
+   * for a stream. A call that exceeds it fails with DEADLINE_EXCEEDED. 0 means no limit. Default:
+   * 60,000.
    */
   readonly requestTimeoutMs?: number;
-  /**
-   * The size of the largest message that is accepted. Calls with a larger one fail with
-   * RESOURCE_EXHAUSTED. Default: 4 MiB.
-   */
+  /** Maximum request message size. Calls that exceed it fail with RESOURCE_EXHAUSTED. Default: 4 MiB. */
   readonly messageBytesMax?: number;
-  /**
-   * The size of the largest body of a plain HTTP/2 request. A larger one is answered with status
-   * 413. Default: messageBytesMax.
-   */
+  /** Maximum body size of a plain HTTP/2 request. A larger one gets status 413. Default: messageBytesMax. */
   readonly bodyBytesMax?: number;
   /**
-   * The memory for open calls with their headers, and for requests that are incomplete or not read
-   * by their handlers yet. There is one bound for each connection and one for all together. Calls
-   * that exceed them fail with RESOURCE_EXHAUSTED. Defaults: 32 MiB and 256 MiB.
+   * Memory limits, per connection and in total, for open calls and their headers, and for requests
+   * that are incomplete or not yet read by their handlers. Calls that exceed them fail with
+   * RESOURCE_EXHAUSTED. Defaults: 32 MiB and 256 MiB.
    */
   readonly connectionMemoryBytesMax?: number;
   readonly memoryBytesMax?: number;
   /**
-   * The memory for responses that clients do not accept yet, on all connections. Calls that exceed
-   * it are reset with ENHANCE_YOUR_CALM.
+   * Memory limit, across all connections, for responses that clients are not accepting yet. Calls
+   * that exceed it are reset with ENHANCE_YOUR_CALM.
    *
-   * Once a second, the server also checks how many bytes wait for the sockets. If there are more
-   * than this, it destroys connections with more than outputBytesHigh. Default: 512 MiB.
+   * Once per second, the server also totals the bytes waiting on sockets. If they exceed this
+   * limit, it destroys connections that have more than outputBytesHigh. Default: 512 MiB.
    */
   readonly sendMemoryBytesMax?: number;
   /**
-   * The server that receives connections which do not use HTTP/2. Its own timeouts apply to them.
-   * The caller closes it. Without it, such connections are closed.
+   * The server for connections that do not use HTTP/2. Its own timeouts apply to them, and the
+   * caller must close it. Without it, such connections are closed.
    */
   readonly http1?: HttpServer;
-  /** Receives HTTP/2 requests that are not gRPC. Without it, they are answered with status 415. */
+  /** Receives HTTP/2 requests that are not gRPC. Without it, they get status 415. */
   readonly onHttpRequest?: HttpRequestListener;
   /** Separates unauthenticated requests from the others. Without it, all requests are trusted. */
   readonly admission?: AdmissionControl;
   /**
-   * Called if a handler throws an error that is not an RpcError. The client receives UNKNOWN. An
-   * error from this function is thrown outside of all calls.
+   * Called if a handler throws anything other than an RpcError. The client receives UNKNOWN. An
+   * exception from this callback is rethrown outside of any call.
    */
   readonly onHandlerFailure?: (error: unknown, path: string) => void;
 }
@@ -87,20 +77,17 @@ export class RpcServer {
   readonly #owner: SessionOwner;
   readonly #turn: Turn;
   readonly #connections = new Map<Http2Connection, { readonly clock: ConnectionClock; readonly session: ServerSession }>();
-  /** The sockets whose protocol is not known yet, with the times of their arrival. */
+  /** Sockets whose protocol is not known yet, with their accept times. */
   readonly #undecided = new Map<Socket, number>();
   readonly #http1Sockets = new Set<Socket>();
-  /**
-   * The sockets of connections that have ended normally, while their clients have not read
-   * everything.
-   */
+  /** Sockets of gracefully closed connections whose clients have not read everything yet. */
   readonly #lingering = new Set<Socket>();
   readonly #connectionsBySocket = new WeakMap<Socket, Http2Connection>();
   #sweep: NodeJS.Timeout | undefined;
   #isClosing = false;
   readonly #onEmpty: (() => void)[] = [];
 
-  /** Throws RangeError for a limit out of range. */
+  /** Throws RangeError if a limit is out of range. */
   constructor(options: RpcServerOptions = {}) {
     this.#options = options;
     this.#limits = resolveHttp2Limits(options.limits);
@@ -122,8 +109,7 @@ export class RpcServer {
         try {
           onHandlerFailure?.(error, path);
         } catch (failure) {
-          // Thrown here, the error would interrupt the reading of a connection that other calls
-          // share.
+          // Throwing here would interrupt the read loop of a connection that other calls share.
           queueMicrotask(() => {
             throw failure;
           });
@@ -132,7 +118,7 @@ export class RpcServer {
     };
   }
 
-  /** Adds a method. Throws if its path is malformed or was already added. */
+  /** Registers a method. Throws if its path is malformed or already registered. */
   add<Request, Response, Kind extends MethodKind>(
     method: Method<Request, Response, Kind>,
     handler: Handlers<Request, Response>[Kind],
@@ -153,18 +139,18 @@ export class RpcServer {
     return this.#owner.running;
   }
 
-  /** The bytes of requests that are incomplete or not read yet. */
+  /** Bytes held for incomplete or unread requests. */
   get memoryBytes(): number {
     return this.#owner.memory.bytes;
   }
 
-  /** Serves a connection. Under TLS, its handshake must be over. */
+  /** Serves a connection. Any TLS handshake must already be complete. */
   accept(socket: Socket): void {
     if (this.#isClosing) {
       socket.destroy();
       return;
     }
-    // The peer is noted now, while the address is known and the certificate is the verified one.
+    // Capture the peer now, while its address is known and its certificate is the verified one.
     callPeerOf(socket);
     if (this.#sweep === undefined) {
       this.#sweep = setInterval(() => this.#checkTimeouts(), sweepIntervalMs(this.#limits, this.#owner.requestTimeoutMs));
@@ -196,18 +182,18 @@ export class RpcServer {
     );
   }
 
-  /** Asks a client of HTTP/2 to make its further calls on another connection. Open calls go on. */
+  /** Asks an HTTP/2 client to use another connection for new calls. Open calls continue. */
   drain(socket: Socket): void {
     this.#connectionsBySocket.get(socket)?.drain();
   }
 
   /**
-   * Closes the server. It serves no further connections. It lets open calls finish, and their
-   * clients read the answers, for up to `graceMs` (default 0). Then it ends them, and the promise
-   * resolves.
+   * Closes the server. It stops accepting connections, and waits up to `graceMs` (default 0) for
+   * open calls to finish and their clients to read the responses. It then terminates whatever
+   * remains and resolves.
    *
-   * HTTP/1.1 connections are destroyed at the end of that time. A client without a call is given
-   * half a second to end its connection, and half a second more to read the end.
+   * HTTP/1.1 connections are destroyed at the end of the grace period. An idle client gets half a
+   * second to close its connection, and another half second to read the end of it.
    */
   async close(options: { readonly graceMs?: number } = {}): Promise<void> {
     this.#isClosing = true;
@@ -218,8 +204,8 @@ export class RpcServer {
         .filter(isIdle)
         .map((connection) => ({ connection, lastStreamId: connection.lastStreamId }));
       for (const connection of [...this.#connections.keys()]) connection.drain();
-      // Clients without a call are waiting for nothing. If they do not react, the server does not
-      // spend the whole time of grace on them.
+      // Idle clients have nothing pending, so do not spend the whole grace period on those that do
+      // not react.
       const timer = setTimeout(() => {
         for (const { connection, lastStreamId } of idle) if (connection.lastStreamId === lastStreamId) endIdle(connection);
       }, LINGER_MS);
@@ -252,14 +238,14 @@ export class RpcServer {
     if (this.#isEmpty) for (const onEmpty of this.#onEmpty.splice(0)) onEmpty();
   }
 
-  /** `read` holds the bytes that were already read from the socket. */
+  /** `read` holds the bytes already read from the socket. */
   #toHttp1(socket: Socket, read: Buffer | undefined): void {
     const { http1 } = this.#options;
     if (http1 === undefined) {
       socket.destroy();
       return;
     }
-    // The server of node:http decides what happens when the client closes its sending side.
+    // Let the node:http server handle a half-close by the client.
     socket.allowHalfOpen = true;
     this.#http1Sockets.add(socket);
     socket.once("close", () => this.#http1Sockets.delete(socket));
@@ -327,7 +313,7 @@ export class RpcServer {
   }
 }
 
-/** Tells whether no call is open and no answer is on its way. */
+/** Returns whether there are no open calls and no unsent responses. */
 function isIdle({ streams, sender, socket }: Http2Connection): boolean {
   return streams.size === 0 && sender.queuedBytes === 0 && sender.output.unsentBytes === 0 && socket.writableLength === 0;
 }
@@ -337,5 +323,5 @@ function endIdle(connection: Http2Connection): void {
   else connection.close(Http2ErrorCode.NO_ERROR, "the server is closing");
 }
 
-/** The largest length that the prefix of a message can state. */
+/** The largest length that a message prefix can encode. */
 const MESSAGE_BYTES_MAX = 4_294_967_295;

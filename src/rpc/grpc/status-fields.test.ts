@@ -1,6 +1,4 @@
-/**
- * Tests the small encodings of gRPC: timeouts, status messages, heads, and the statuses of resets.
- */
+/** Tests gRPC's small encodings: timeouts, status messages, headers, and the statuses for resets. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import fc from "fast-check";
@@ -17,7 +15,7 @@ function block(...fields: [string, string][]): HeaderBlock {
   return made;
 }
 
-test("Timeouts are read in every unit, and other texts are refused", () => {
+test("timeouts are parsed in every unit, and invalid ones are rejected", () => {
   for (const [text, ms] of [
     ["1H", 3_600_000],
     ["2M", 120_000],
@@ -34,7 +32,7 @@ test("Timeouts are read in every unit, and other texts are refused", () => {
     assert.equal(parseTimeout(text), undefined, text);
 });
 
-test("An encoded timeout is never shorter than the given one, and at most a little longer", () => {
+test("an encoded timeout is never shorter than the original, and at most slightly longer", () => {
   fc.assert(
     fc.property(fc.double({ min: 0.001, max: 1e13, noNaN: true }), (ms) => {
       const parsed = parseTimeout(formatTimeout(ms));
@@ -48,7 +46,7 @@ test("An encoded timeout is never shorter than the given one, and at most a litt
   assert.equal(formatTimeout(-5), "1n");
 });
 
-test("Every status message is decoded unchanged, and its encoding is a valid header value", () => {
+test("every status message round-trips and encodes to a valid header value", () => {
   fc.assert(
     fc.property(fc.string({ unit: "grapheme", maxLength: 100 }), (message) => {
       const text = encodeStatusMessage(message);
@@ -59,14 +57,14 @@ test("Every status message is decoded unchanged, and its encoding is a valid hea
   assert.equal(decodeStatusMessage("100% %zz %4"), "100% %zz %4");
 });
 
-test("A content type is gRPC with or without a suffix", () => {
+test("a gRPC content type is recognized with or without a suffix", () => {
   for (const good of ["application/grpc", "application/grpc+proto", "application/grpc;charset=utf-8"])
     assert.equal(isGrpcContentType(good), true);
   for (const bad of ["application/grpc-web", "application/grpcfoo", "application/json", ""])
     assert.equal(isGrpcContentType(bad), false);
 });
 
-test("The head of a request is interpreted once for each header block", () => {
+test("request headers are parsed once per header block", () => {
   const made = block(
     [":method", "POST"],
     [":path", "/a/b"],
@@ -79,7 +77,7 @@ test("The head of a request is interpreted once for each header block", () => {
   assert.equal(requestHeadOf(made), head);
 });
 
-test("A response's head and trailers become a status", () => {
+test("a response's headers and trailers yield a status", () => {
   const failed = block([":status", "200"], ["grpc-status", "5"], ["grpc-message", "not%20here"], ["x-a", "1"]);
   const error = errorOfHead(responseHeadOf(failed));
   assert.ok(RpcError.is(error));
@@ -98,7 +96,7 @@ test("A response's head and trailers become a status", () => {
   }
 });
 
-test("HTTP statuses and resets map to the statuses that gRPC names", () => {
+test("HTTP statuses and resets map to the statuses that gRPC specifies", () => {
   for (const [http, code] of [
     [400, 13],
     [401, 16],

@@ -1,20 +1,16 @@
-/** The header fields in which a server sends the status of a failed call. */
+/** The header fields that carry a failed call's status. */
 import { encodeStatusMessage, GrpcStatus, type RpcError } from "./status.ts";
 
-/**
- * The bounds on the error message, before and after encoding. A longer one might exceed the peer's
- * limit on headers.
- */
+/** Limits on the error message before and after encoding, to stay within the peer's header size limit. */
 const MESSAGE_LENGTH_MAX = 2048;
 const ENCODED_LENGTH_MAX = 4096;
 
-/** Returns names and values in turn. */
+/** Returns alternating names and values. */
 export function statusFields(error: RpcError): string[] {
-  // An error with the code OK, or with an invalid code, would confuse the client. It is sent as
-  // UNKNOWN.
+  // An error with code OK or an invalid code would confuse the client, so send UNKNOWN instead.
   const code = Number.isInteger(error.code) && error.code > 0 ? error.code : GrpcStatus.UNKNOWN;
   let message = encodeStatusMessage(error.message.slice(0, MESSAGE_LENGTH_MAX));
-  // A character takes at most nine bytes, so this loop runs at most three times.
+  // A character encodes to at most nine bytes, so this loop runs at most three times.
   for (let length = MESSAGE_LENGTH_MAX / 2; message.length > ENCODED_LENGTH_MAX; length /= 2) {
     message = encodeStatusMessage(error.message.slice(0, length));
   }

@@ -1,11 +1,10 @@
 /**
- * The status codes of gRPC, the error class that carries one, and the translation from HTTP/2 and
- * HTTP.
+ * gRPC status codes, the error class that carries one, and mappings from HTTP/2 error codes and
+ * HTTP statuses.
  */
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { StreamReset } from "../http2/stream.ts";
 
-/** The status codes of gRPC. */
 export const GrpcStatus = {
   OK: 0,
   CANCELLED: 1,
@@ -26,26 +25,25 @@ export const GrpcStatus = {
   UNAUTHENTICATED: 16,
 } as const;
 
-/** A status code. */
 export type StatusCode = (typeof GrpcStatus)[keyof typeof GrpcStatus];
 
 const BRAND = Symbol.for("rpc.RpcError");
 
-/** An RpcError carries these fields besides its code and its message. */
+/** The fields of an RpcError other than its code and message. */
 export interface RpcErrorOptions {
   readonly mayHaveRun?: boolean;
   readonly cause?: unknown;
 }
 
 /**
- * The error of a call that did not end with OK. If a handler throws it, it is sent as it is. Any
- * other error is sent as UNKNOWN, without its text. Programs should test `code`, which may be
- * unknown here if the peer's code is.
+ * The error of a call that did not end with OK. If a handler throws one, it is sent as is. Any
+ * other error is sent as UNKNOWN, without its message. Callers should check `code`, which comes
+ * from the peer and may be one that is not listed here.
  */
 export class RpcError extends Error {
   override readonly name = "RpcError";
   readonly code: number;
-  /** In the client, false is a promise that no handler has received the call. */
+  /** On the client, false guarantees that no handler received the call. */
   readonly mayHaveRun: boolean;
 
   constructor(code: number, message: string, options?: RpcErrorOptions) {
@@ -55,18 +53,15 @@ export class RpcError extends Error {
     Object.defineProperty(this, BRAND, { value: true });
   }
 
-  /**
-   * Tells whether an error is an RpcError. This also works if the error comes from another copy of
-   * the package.
-   */
+  /** Returns whether an error is an RpcError, even one from another copy of the package. */
   static is(error: unknown): error is RpcError {
     return typeof error === "object" && error !== null && BRAND in error;
   }
 }
 
 /**
- * Returns the error of a call whose stream was reset. `isAnswered` means that a response had
- * begun, so that the call may have run, whatever the reset says.
+ * Returns the error for a call whose stream was reset. `isAnswered` means that a response had
+ * started, so the call may have run regardless of the reset's code.
  */
 export function errorOfReset(reset: StreamReset, isAnswered = false): RpcError {
   return new RpcError(statusOfReset(reset), reset.reason, { mayHaveRun: isAnswered || !reset.unprocessed });
@@ -91,7 +86,7 @@ function statusOfReset(reset: StreamReset): StatusCode {
 /** Returns the status of a call whose handler threw `error`. */
 export function statusOfFailure(error: unknown): RpcError {
   if (RpcError.is(error)) return error;
-  // V8 and Node.js have no code for it.
+  // V8 and Node.js have no error code for running out of memory.
   const isOutOfMemory =
     error instanceof RangeError &&
     /allocation failed|Invalid (string|array|array buffer|typed array) length/i.test(error.message);
@@ -100,7 +95,7 @@ export function statusOfFailure(error: unknown): RpcError {
     : new RpcError(GrpcStatus.UNKNOWN, "the handler failed");
 }
 
-/** Returns the status for a response whose HTTP status is not 200 and that has no grpc-status. */
+/** Maps a non-200 HTTP status to a gRPC status, for a response without grpc-status. */
 export function statusOfHttp(httpStatus: number): StatusCode {
   switch (httpStatus) {
     case 400:
@@ -121,17 +116,14 @@ export function statusOfHttp(httpStatus: number): StatusCode {
   }
 }
 
-/**
- * Encodes `grpc-message`. The text becomes UTF-8. Percent signs and everything except printable
- * ASCII are written as %XX.
- */
+/** Percent-encodes `grpc-message` as UTF-8. Percent signs and everything but printable ASCII become %XX. */
 export function encodeStatusMessage(message: string): string {
   let plain = true;
   for (let i = 0; i < message.length && plain; i++) {
     const c = message.charCodeAt(i);
     plain = c >= 0x20 && c <= 0x7e && c !== 0x25;
   }
-  // A header value loses blanks at its ends, so they are encoded.
+  // Leading and trailing spaces would be stripped from a header value, so they are encoded.
   if (plain && !message.startsWith(" ") && !message.endsWith(" ")) return message;
   const bytes = Buffer.from(message, "utf8");
   let text = "";
@@ -144,7 +136,7 @@ export function encodeStatusMessage(message: string): string {
   return text;
 }
 
-/** Decodes `grpc-message`. An invalid escape sequence stays as it is. */
+/** Decodes `grpc-message`, leaving invalid escape sequences as they are. */
 export function decodeStatusMessage(text: string): string {
   if (!text.includes("%")) return text;
   const bytes = Buffer.allocUnsafe(text.length);

@@ -1,11 +1,8 @@
-/** The header `grpc-timeout`: at most eight digits and a unit. */
+/** The `grpc-timeout` header: at most eight digits and a unit. */
 
 const UNIT_MS: Readonly<Record<string, number>> = { H: 3_600_000, M: 60_000, S: 1000, m: 1, u: 0.001, n: 0.000_001 };
 
-/**
- * Returns the timeout in milliseconds, possibly with a fraction, or undefined if the text is
- * malformed.
- */
+/** Parses a timeout to milliseconds, possibly fractional. Returns undefined if it is malformed. */
 export function parseTimeout(text: string): number | undefined {
   const length = text.length;
   if (length < 2 || length > 9) return undefined;
@@ -19,9 +16,7 @@ export function parseTimeout(text: string): number | undefined {
   return unit === undefined ? undefined : value * unit;
 }
 
-/**
- * Returns the text for a timeout in milliseconds. It is rounded up and is at least one nanosecond.
- */
+/** Formats a timeout given in milliseconds, rounding up to at least one nanosecond. */
 export function formatTimeout(timeoutMs: number): string {
   if (timeoutMs <= 0) return "1n";
   if (timeoutMs < 10) return `${Math.ceil(timeoutMs * 1000)}u`;

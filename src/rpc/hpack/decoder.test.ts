@@ -28,7 +28,7 @@ function encode(encoder: HpackEncoder, fields: readonly [string, string][], repe
   return target.subarray(0, at);
 }
 
-test("The RFC's examples of single representations decode (RFC 7541 C.2)", () => {
+test("the RFC's single-representation examples decode (RFC 7541 C.2)", () => {
   const decoder = newDecoder();
   assert.deepEqual(pairs(decodeHex(decoder, "400a637573746f6d2d6b65790d637573746f6d2d686561646572")), [
     ["custom-key", "custom-header"],
@@ -76,7 +76,7 @@ for (const [name, blocks] of [
     ["828684418cf1e3c2e5f23a6ba0ab90f4ff", "828684be5886a8eb10649cbf", "828785bf408825a849e95ba97d7f8925a849e95bb8e8b4bf"],
   ],
 ] as const) {
-  test(`The RFC's requests ${name} decode`, () => {
+  test(`the RFC's requests ${name} decode`, () => {
     const decoder = newDecoder();
     assert.deepEqual(
       blocks.map((hex) => pairs(decodeHex(decoder, hex))),
@@ -128,7 +128,7 @@ for (const [name, blocks] of [
     ],
   ],
 ] as const) {
-  test(`The RFC's responses ${name} decode, with evictions from a table of 256 bytes`, () => {
+  test(`the RFC's responses ${name} decode, with evictions from a 256-byte table`, () => {
     const decoder = newDecoder(256);
     assert.deepEqual(
       blocks.map((hex) => pairs(decodeHex(decoder, hex))),
@@ -153,14 +153,14 @@ for (const [name, hex, error] of [
   ["a table size update above the limit", "3fe21f", /above the limit/],
   ["a table size update behind a field", "8220", /after a field/],
 ] as const) {
-  test(`The decoder refuses ${name}`, () => {
+  test(`the decoder rejects ${name}`, () => {
     const decoder = newDecoder();
     assert.equal(decodeHex(decoder, hex), undefined);
     assert.match(decoder.error, error);
   });
 }
 
-test("Fields beyond the limit are dropped and the block is marked, but the table is still updated", () => {
+test("fields beyond the limit are dropped and the block is flagged, but the table is still updated", () => {
   const decoder = new HpackDecoder({ tableBytesMax: 4096, listBytesMax: 100 });
   const block = decodeHex(decoder, `4001610162${"be".repeat(50)}`);
   assert.equal(block?.oversized, true);
@@ -169,7 +169,7 @@ test("Fields beyond the limit are dropped and the block is marked, but the table
   assert.deepEqual(pairs(decodeHex(decoder, "be")), [["a", "b"]]);
 });
 
-test("A repeated block is the same object until the table changes", () => {
+test("a repeated block is the same object until the table changes", () => {
   const decoder = newDecoder();
   decodeHex(decoder, "4001610162");
   const first = decodeHex(decoder, "be82");
@@ -181,7 +181,7 @@ test("A repeated block is the same object until the table changes", () => {
   ]);
 });
 
-test("An entry larger than the table empties it", () => {
+test("an entry larger than the table empties it", () => {
   const decoder = newDecoder(64);
   decodeHex(decoder, "4001610162");
   assert.equal(decoder.tableLength, 1);
@@ -190,7 +190,7 @@ test("An entry larger than the table empties it", () => {
   assert.equal(decoder.tableBytes, 0);
 });
 
-test("Huffman strings are decoded unchanged and have the predicted length", () => {
+test("Huffman strings round-trip and have the predicted length", () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
       const text = Buffer.from(bytes).toString("latin1");
@@ -204,8 +204,8 @@ test("Huffman strings are decoded unchanged and have the predicted length", () =
   );
 });
 
-test("Integers are decoded unchanged, for each prefix", () => {
-  // The lengths of strings have a prefix of seven bits, and table size updates have one of five.
+test("integers round-trip for every prefix", () => {
+  // String lengths have a 7-bit prefix, and table size updates a 5-bit one.
   const target = Buffer.alloc(8);
   assert.equal(writeInteger(target, 0, 0, 5, 1337), 3);
   assert.deepEqual([...target.subarray(0, 3)], [0x1f, 0x9a, 0x0a]);
@@ -215,10 +215,7 @@ test("Integers are decoded unchanged, for each prefix", () => {
   assert.equal(target[0], 42);
 });
 
-/**
- * A simple implementation of HPACK decoding, to compare with. It decodes Huffman strings with
- * tables that are built bit by bit.
- */
+/** A reference HPACK decoder, which decodes Huffman strings with tables built bit by bit. */
 const name = fc.oneof(
   fc.constantFrom("content-type", "grpc-timeout", "user-agent", "authorization", "x-a", "x-b", "trace-bin", ":path", "te"),
   fc.string({ unit: fc.constantFrom(..."abcdefghijklmnopqrstuvwxyz0123456789-_."), minLength: 1, maxLength: 20 }),
@@ -228,7 +225,7 @@ const value = fc.oneof(
   fc.string({ unit: fc.constantFrom(...Array.from({ length: 95 }, (_, i) => String.fromCharCode(32 + i))), maxLength: 60 }),
 );
 
-test("The decoder reads everything that the encoder writes, over many blocks and table sizes", () => {
+test("the decoder reads everything that the encoder writes, across many blocks and table sizes", () => {
   fc.assert(
     fc.property(
       fc.array(
@@ -256,7 +253,7 @@ test("The decoder reads everything that the encoder writes, over many blocks and
   );
 });
 
-test("A template's bytes are kept once they only name table entries, and written anew when the table changes", () => {
+test("a template's bytes are cached once they only reference table entries, and re-encoded when the table changes", () => {
   const encoder = new HpackEncoder();
   const decoder = newDecoder();
   const template = createHeaderTemplate([":status", "200", "content-type", "application/grpc"]);
@@ -284,7 +281,7 @@ test("A template's bytes are kept once they only name table entries, and written
   ]);
 });
 
-test("Credentials and fields that differ from call to call never enter the table", () => {
+test("credentials and per-call fields never enter the table", () => {
   const encoder = new HpackEncoder();
   for (let i = 0; i < 3; i++)
     encode(
@@ -300,7 +297,7 @@ test("Credentials and fields that differ from call to call never enter the table
   assert.equal(encode(encoder, [["authorization", "secret"]])[0]! & 0xf0, 0x10);
 });
 
-test("Any bytes give a block or an error, and the table never exceeds its size", () => {
+test("arbitrary bytes yield a block or an error, and the table never exceeds its size", () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 100 }), { maxLength: 20 }), (blocks) => {
       const decoder = newDecoder(256);
@@ -317,7 +314,7 @@ test("Any bytes give a block or an error, and the table never exceeds its size",
   );
 });
 
-test("Names and values with forbidden characters are recognised", () => {
+test("names and values with forbidden characters are detected", () => {
   for (const good of ["a", "x-y_z.0", ":path"]) assert.equal(isHeaderNameValid(good), true, good);
   for (const bad of ["", ":", "A", "a b", "a:b", "a\u0000", "\u007f", "a\u0080"])
     assert.equal(isHeaderNameValid(bad), false, bad);
@@ -325,7 +322,7 @@ test("Names and values with forbidden characters are recognised", () => {
   for (const bad of [" a", "a ", "\ta", "a\u0000", "a\r\nb", "\n"]) assert.equal(isHeaderValueValid(bad), false, bad);
 });
 
-test("A token that comes again is not decoded again, and no other token is taken for it", () => {
+test("a repeated token is not decoded again, and no other token is mistaken for it", () => {
   const [encoder, decoder] = [new HpackEncoder(), newDecoder()];
   const pass = (name: string, value: string): HeaderBlock => {
     const bytes = encode(encoder, [[name, value]]);

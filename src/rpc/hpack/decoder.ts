@@ -1,11 +1,11 @@
 /**
- * Decodes header blocks (RFC 7541). Each connection has one decoder, because all its blocks share
- * the dynamic table.
+ * The HPACK decoder (RFC 7541). There is one per connection, because all of a connection's header
+ * blocks share the dynamic table.
  *
- * The decoder never throws. It returns undefined for a malformed block. The connection must end
- * then, because the tables of the two sides differ from that moment on. Blocks that do not change
- * the table are remembered. So the requests of a busy connection, which repeat, are decoded by
- * comparing bytes. So is a token that comes again in a block whose other fields differ.
+ * The decoder never throws. It returns undefined for a malformed block, after which the connection
+ * must be closed because the two sides' tables are out of sync. Blocks that leave the table
+ * unchanged are cached, so the repetitive requests of a busy connection are decoded with a byte
+ * comparison. So is a token that recurs in otherwise different blocks.
  */
 import {
   CREDENTIAL_NAMES,
@@ -20,15 +20,15 @@ import { huffmanDecode, huffmanDecodedBytesMax } from "./huffman.ts";
 import { STATIC_TABLE, STATIC_TABLE_LENGTH } from "./static-table.ts";
 
 /**
- * The number of blocks that are remembered for a connection, and the length of the longest. A
- * block with a token that is signed with RSA has about 600 bytes.
+ * Number of cached blocks per connection, and the maximum size of each. A block with an RSA-signed
+ * token is about 600 bytes.
  */
 const REMEMBERED_MAX = 4;
 const REMEMBERED_BYTES_MAX = 1_024;
 /** Up to this length, a loop compares bytes faster than a call of `Buffer.compare` does. */
 const LOOP_BYTES_MAX = 64;
 
-/** The last credential is remembered too, if its encoded value has between this many bytes. */
+/** The last credential is cached too, if its encoded size is in this range. */
 const LONG_VALUE_BYTES_MIN = 48;
 const LONG_VALUE_BYTES_MAX = 4_096;
 
@@ -37,40 +37,34 @@ interface Remembered {
   readonly block: HeaderBlock;
 }
 
-/** A buffer for decoding Huffman strings. Its content is not used after the call. */
+/** Scratch space for Huffman decoding. Its contents are not retained between calls. */
 let scratch: Buffer = Buffer.allocUnsafeSlow(1024);
 
 /** Decodes the header blocks of one connection. */
 export class HpackDecoder {
-  /** The reason why the last call of `decode` returned undefined. */
+  /** Why the last call to `decode` returned undefined. */
   error = "";
   readonly #listBytesMax: number;
-  /** The limit for size updates. */
+  /** Upper limit for table size updates. */
   readonly #tableBytesMax: number;
   #tableCapacity: number;
   #tableBytes = 0;
-  /**
-   * The dynamic table, as a ring whose length is a power of two. It is empty until the first
-   * entry.
-   */
+  /** The dynamic table, as a ring buffer with a power-of-two length. Allocated with the first entry. */
   #ring: (HeaderField | undefined)[] = [];
   #newest = 0;
   #count = 0;
-  /**
-   * Goes up with each change of the table. A remembered block is valid only while the table does
-   * not change.
-   */
+  /** Incremented on every table change, which invalidates the cached blocks. */
   #changes = 0;
   #remembered: Remembered[] | undefined;
   #rememberedAt = -1;
   #rememberedNext = 0;
-  /** The last long credential, and the bytes of its value with their length. */
+  /** The last long credential, with its encoded value including the length prefix. */
   #long: { readonly bytes: Buffer; readonly field: HeaderField } | undefined;
   #position = 0;
 
   /**
-   * `tableBytesMax` is the initial size of the table and its limit. `listBytesMax` bounds the
-   * fields of a block: those beyond it are dropped, and the block is marked.
+   * `tableBytesMax` is the table's initial and maximum size. `listBytesMax` limits a block's header
+   * list: excess fields are dropped, and the block is marked as oversized.
    */
   constructor(options: { readonly tableBytesMax: number; readonly listBytesMax: number }) {
     this.#tableBytesMax = options.tableBytesMax;
@@ -78,7 +72,7 @@ export class HpackDecoder {
     this.#listBytesMax = options.listBytesMax;
   }
 
-  /** The bytes in the dynamic table, counted as in RFC 7541, section 4.1. */
+  /** Size of the dynamic table, as defined in RFC 7541, section 4.1. */
   get tableBytes(): number {
     return this.#tableBytes;
   }
@@ -89,8 +83,8 @@ export class HpackDecoder {
   }
 
   /**
-   * Decodes one whole block, source[start, end). Returns undefined if it is malformed, and `error`
-   * then holds the reason. The connection must end with COMPRESSION_ERROR.
+   * Decodes one complete block, source[start, end). If it is malformed, returns undefined and sets
+   * `error`, and the connection must be closed with COMPRESSION_ERROR.
    */
   decode(source: Buffer, start: number, end: number): HeaderBlock | undefined {
     const length = end - start;
@@ -117,7 +111,7 @@ export class HpackDecoder {
       } else if (first >= 0x20) {
         const capacity = this.#integer(source, end, 5);
         if (capacity < 0) return undefined;
-        // Size updates are allowed only at the beginning of a block, and only up to our limit (RFC
+        // Size updates are allowed only at the start of a block, and only up to our limit (RFC
         // 7541, section 4.2).
         if (fieldSeen) return this.#fail("a table size update after a field");
         if (capacity > this.#tableBytesMax) return this.#fail("a table size update above the limit");
@@ -165,8 +159,8 @@ export class HpackDecoder {
   }
 
   /**
-   * Reads an integer with a prefix of this many bits (RFC 7541, section 5.1). Returns -1 and sets
-   * `error` if it is cut off or above 2^28.
+   * Reads an integer with an N-bit prefix (RFC 7541, section 5.1). Returns -1 and sets `error` if
+   * it is truncated or above 2^28.
    */
   #integer(source: Buffer, end: number, prefixBits: number): number {
     const mask = (1 << prefixBits) - 1;
@@ -234,7 +228,7 @@ export class HpackDecoder {
     const field = new HeaderField(name, value, kind, nameValid && isHeaderValueValid(value));
     const length = this.#position - start;
     if (length >= LONG_VALUE_BYTES_MIN && length <= LONG_VALUE_BYTES_MAX && CREDENTIAL_NAMES.has(name)) {
-      // A buffer from the pool would keep its whole pool in memory.
+      // A pooled buffer would pin its entire pool.
       const bytes = Buffer.allocUnsafeSlow(length);
       source.copy(bytes, 0, start, this.#position);
       this.#long = { bytes, field };
@@ -256,8 +250,7 @@ export class HpackDecoder {
     this.#changes++;
     const bytes = headerFieldBytes(field.name, field.value);
     this.#evict(this.#tableCapacity - bytes);
-    // An entry that is larger than the table empties the table. This is not an error (RFC 7541,
-    // section 4.4).
+    // An entry larger than the table empties it, which is not an error (RFC 7541, section 4.4).
     if (bytes > this.#tableCapacity) return;
     if (this.#count === this.#ring.length) this.#grow();
     this.#newest = (this.#newest + 1) & (this.#ring.length - 1);
@@ -266,10 +259,7 @@ export class HpackDecoder {
     this.#tableBytes += bytes;
   }
 
-  /**
-   * Makes the ring larger. It never needs more than tableBytesMax / 32 entries, rounded up to a
-   * power of two.
-   */
+  /** Grows the ring. It never needs more than tableBytesMax / 32 entries, rounded up to a power of two. */
   #grow(): void {
     const old = this.#ring;
     const length = old.length === 0 ? 16 : old.length * 2;

@@ -1,21 +1,21 @@
 /**
- * Encodes header blocks (RFC 7541). Each connection has one encoder.
+ * The HPACK encoder (RFC 7541), one per connection.
  *
- * A field enters the dynamic table when the same name is sent with the same value a second time.
- * It enters at once if the caller says that it will be sent again. Fields that differ from call to
- * call, such as `grpc-timeout`, `grpc-message` and binary metadata, never enter it. Credentials
- * are marked so that no proxy may store them (section 7.1.3). The bytes of fields that a caller
- * sends again and again are kept; see `HeaderTemplate`.
+ * A field is added to the dynamic table the second time that its name is sent with the same value,
+ * or immediately if the caller says that it will repeat. Per-call fields, such as `grpc-timeout`,
+ * `grpc-message` and binary metadata, are never added. Credentials are marked never-indexed, so
+ * that no proxy may store them (section 7.1.3). The encoding of frequently sent fields is cached;
+ * see `HeaderTemplate`.
  */
 import { CREDENTIAL_NAMES, headerFieldBytes } from "./header-field.ts";
 import { huffmanEncode, huffmanEncodedBytes } from "./huffman.ts";
 import { staticIndexOf, staticNameIndexOf, STATIC_TABLE_LENGTH } from "./static-table.ts";
 
-/** The largest part of the peer's table that is used, even if the peer offers more. */
+/** Maximum table size used, even if the peer offers more. */
 const TABLE_BYTES_MAX = 4096;
-/** The size of the largest field that may enter the table. */
+/** Maximum size of an indexed field. */
 const INDEXED_FIELD_BYTES_MAX = 512;
-/** How many names are remembered with their last value, in order to notice repetitions. */
+/** Number of names whose last value is tracked to detect repetition. */
 const RECENT_NAMES_MAX = 64;
 
 const NEVER_REPEATS: ReadonlySet<string> = new Set([
@@ -27,63 +27,56 @@ const NEVER_REPEATS: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Fields that one connection sends again and again. Their bytes are kept once they only refer to
- * table entries.
+ * Fields that a connection sends repeatedly. Their encoding is cached once it consists only of
+ * table references.
  */
 export interface HeaderTemplate {
-  /** Names and values in turn. */
+  /** Alternating names and values. */
   readonly fields: readonly string[];
-  /** `bytes` is valid while the encoder has this version. */
+  /** The encoder version for which `bytes` is valid. */
   version: number;
   bytes: Uint8Array;
 }
 
-/** Makes a template for one connection. `fields` has names and values in turn. */
+/** Creates a template for use on one connection. `fields` alternates names and values. */
 export function createHeaderTemplate(fields: readonly string[]): HeaderTemplate {
   return { fields, version: -1, bytes: new Uint8Array(0) };
 }
 
-/**
- * Returns the largest number of bytes that the fields can take in a block. `fields` has names and
- * values in turn.
- */
+/** Returns an upper bound on the encoded size of `fields`, which alternates names and values. */
 export function encodedBytesMax(fields: readonly string[]): number {
   let bytes = 0;
-  // Each name and each value has a length or an index of up to five bytes. The other five are a
-  // reserve.
+  // Each name and value has a length or index of up to five bytes. The other five are headroom.
   for (let i = 0; i < fields.length; i++) bytes += fields[i]!.length + 10;
   return bytes;
 }
 
 /** Encodes the header blocks of one connection. */
 export class HpackEncoder {
-  /** Changes with each change of the table. */
+  /** Incremented on every table change. */
   version = 0;
   #capacity = TABLE_BYTES_MAX;
   #bytes = 0;
-  /**
-   * The keys of the entries (`name LF value`), in the order in which they were added. The entry
-   * with number n is at position n - #evicted.
-   */
+  /** Entry keys (`name LF value`) in insertion order. Entry number n is at position n - #evicted. */
   #entries: string[] = [];
   #evicted = 0;
   /**
-   * The number of each entry by its key, and the number of the newest entry by its name. Entries
-   * are numbered from the beginning of the connection.
+   * Entry numbers by key, and the newest entry's number by name. Numbers count from the start of
+   * the connection.
    */
   readonly #numbers = new Map<string, number>();
   readonly #nameNumbers = new Map<string, number>();
   readonly #recent = new Map<string, string>();
-  /** The last credential with its bytes. A client sends the same token with each call. */
+  /** The last credential and its encoding, since a client sends the same token with every call. */
   #lastCredential: { readonly name: string; readonly value: string; readonly bytes: Uint8Array } | undefined;
   /**
-   * The size updates that the next block must begin with: the lowest size since the last block,
-   * and the present one (RFC 7541, section 4.2).
+   * The size updates owed at the start of the next block: the lowest size since the last block, and
+   * the current one (RFC 7541, section 4.2).
    */
   #updateLowest = -1;
   #updateOwed = false;
 
-  /** Sets the peer's SETTINGS_HEADER_TABLE_SIZE. */
+  /** Applies the peer's SETTINGS_HEADER_TABLE_SIZE. */
   setTableBytesMax(bytes: number): void {
     const capacity = Math.min(bytes, TABLE_BYTES_MAX);
     if (capacity === this.#capacity) return;
@@ -99,14 +92,14 @@ export class HpackEncoder {
     return this.#entries.length;
   }
 
-  /** The bytes in the dynamic table. */
+  /** Size of the dynamic table in bytes. */
   get tableBytes(): number {
     return this.#bytes;
   }
 
   /**
-   * Writes what must come before the first field of a block, at most 12 bytes. Returns the
-   * position behind it.
+   * Writes any pending size updates, at most 12 bytes, which must precede a block's first field.
+   * Returns the offset after them.
    */
   begin(target: Uint8Array, at: number): number {
     if (!this.#updateOwed) return at;
@@ -118,9 +111,9 @@ export class HpackEncoder {
   }
 
   /**
-   * Writes one field. `repeats` means that it will be sent again, so that it enters the table at
-   * once. The name must be in lower case, and both texts must be valid latin1. Returns the
-   * position behind the field.
+   * Writes one field and returns the offset after it. `repeats` means that it will be sent again
+   * and should be indexed immediately. The name must be lowercase, and both strings must be valid
+   * latin1.
    */
   field(name: string, value: string, repeats: boolean, target: Uint8Array, at: number): number {
     const staticIndex = staticIndexOf(name, value);
@@ -139,7 +132,7 @@ export class HpackEncoder {
     return at;
   }
 
-  /** Writes the fields of a template. Returns the position behind them. */
+  /** Writes a template's fields and returns the offset after them. */
   template(template: HeaderTemplate, target: Uint8Array, at: number): number {
     const { bytes, fields } = template;
     if (template.version === this.version) {
@@ -150,14 +143,14 @@ export class HpackEncoder {
     const { version } = this;
     for (let i = 0; i < fields.length; i += 2) at = this.field(fields[i]!, fields[i + 1]!, true, target, at);
     if (version === this.version) {
-      // No field has entered the table, so these bytes stay valid until one does.
+      // No field was added to the table, so this encoding stays valid until one is.
       template.bytes = Uint8Array.prototype.slice.call(target, start, at);
       template.version = version;
     }
     return at;
   }
 
-  /** Writes a credential. It never enters the table, so its bytes do not depend on the table. */
+  /** Writes a credential. It is never indexed, so its encoding does not depend on the table. */
   #credential(name: string, value: string, target: Uint8Array, at: number): number {
     const last = this.#lastCredential;
     if (last?.name === name && last.value === value) {
@@ -215,8 +208,8 @@ export class HpackEncoder {
 }
 
 /**
- * Writes an integer with a prefix of this many bits (RFC 7541, section 5.1). `pattern` fills the
- * bits before the prefix. Returns the position behind the integer.
+ * Writes an integer with an N-bit prefix (RFC 7541, section 5.1), and returns the offset after it.
+ * `pattern` supplies the bits above the prefix.
  */
 export function writeInteger(target: Uint8Array, at: number, pattern: number, prefixBits: number, value: number): number {
   const mask = (1 << prefixBits) - 1;

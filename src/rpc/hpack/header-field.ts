@@ -1,10 +1,10 @@
 /**
- * A header field, and the block of fields in one HEADERS frame. A field is classified and checked
- * only once, when its text is first decoded. If the dynamic table repeats a field, it is the same
- * object, so repeated headers need no new text.
+ * Header fields and header blocks. A field is classified and validated only once, when it is first
+ * decoded. References to the dynamic table yield the same object, so repeated headers allocate no
+ * new strings.
  */
 
-/** The names that HTTP/2 or gRPC treat in a special way, as small numbers for use in a switch. */
+/** Names with special meaning in HTTP/2 or gRPC, as small integers for use in a switch. */
 export const HeaderName = {
   other: 0,
   method: 1,
@@ -21,7 +21,7 @@ export const HeaderName = {
   grpcTimeout: 11,
   grpcStatus: 12,
   grpcMessage: 13,
-  /** Names that HTTP/1.1 uses for a single connection. RFC 9113, section 8.2.2, forbids them. */
+  /** HTTP/1.1 connection-specific headers, which RFC 9113, section 8.2.2, forbids. */
   connectionSpecific: 14,
 } as const;
 
@@ -45,7 +45,7 @@ const kinds: ReadonlyMap<string, number> = new Map([
   ["upgrade", HeaderName.connectionSpecific],
 ]);
 
-/** The names of fields whose values are secret. */
+/** Names of fields whose values are secret. */
 export const CREDENTIAL_NAMES: ReadonlySet<string> = new Set([
   "authorization",
   "proxy-authorization",
@@ -54,21 +54,18 @@ export const CREDENTIAL_NAMES: ReadonlySet<string> = new Set([
   "token",
 ]);
 
-/** Returns the HeaderName of a name in lower case. */
+/** Returns the HeaderName for a lowercase name. */
 export function headerNameOf(name: string): number {
   return kinds.get(name) ?? (name.charCodeAt(0) === 0x3a ? HeaderName.unknownPseudo : HeaderName.other);
 }
 
-/** A header field. Its texts are latin1, with one character for each byte. */
+/** A header field. Its strings are latin1, one character per byte. */
 export class HeaderField {
   readonly name: string;
   readonly value: string;
   /** A value of HeaderName. */
   readonly kind: number;
-  /**
-   * It is false if the name or the value contains characters that RFC 9113, section 8.2.1,
-   * forbids.
-   */
+  /** False if the name or value contains characters that RFC 9113, section 8.2.1, forbids. */
   readonly valid: boolean;
 
   constructor(name: string, value: string, kind: number, valid: boolean) {
@@ -79,15 +76,14 @@ export class HeaderField {
   }
 }
 
-/** Returns the size with which the field counts in tables and limits (RFC 7541, section 4.1). */
+/** Returns the field's size for table and limit accounting (RFC 7541, section 4.1). */
 export function headerFieldBytes(name: string, value: string): number {
   return name.length + value.length + 32;
 }
 
 /**
- * Tells whether the name may be sent and received. It must be in lower case and have no blanks,
- * control characters or colons, except the first colon of a pseudo-header (RFC 9113, section
- * 8.2.1).
+ * Returns whether a name is valid: lowercase, with no spaces, control characters or colons, except
+ * for a pseudo-header's leading colon (RFC 9113, section 8.2.1).
  */
 export function isHeaderNameValid(name: string): boolean {
   const length = name.length;
@@ -100,8 +96,8 @@ export function isHeaderNameValid(name: string): boolean {
 }
 
 /**
- * Tells whether the value may be sent and received. It must have no NUL, CR or LF, and no blank at
- * either end (RFC 9113, section 8.2.1).
+ * Returns whether a value is valid: no NUL, CR or LF, and no leading or trailing whitespace (RFC
+ * 9113, section 8.2.1).
  */
 export function isHeaderValueValid(value: string): boolean {
   const length = value.length;
@@ -117,26 +113,26 @@ export function isHeaderValueValid(value: string): boolean {
 }
 
 /**
- * The fields of one header block, in order. A decoded block never changes, and a repeated block is
- * the same object.
+ * The fields of one header block, in order. A decoded block is immutable, and a repeated block
+ * yields the same object.
  */
 export class HeaderBlock {
   readonly fields: HeaderField[] = [];
   /**
-   * The size of the list, counted as in RFC 9113, section 6.5.2. Fields beyond the limit are
-   * counted here but are not in `fields`.
+   * The header list size, as defined in RFC 9113, section 6.5.2. Includes fields beyond the limit,
+   * which are not in `fields`.
    */
   listBytes = 0;
-  /** It is true if the list was larger than the decoder's limit. */
+  /** Whether the list exceeded the decoder's limit. */
   oversized = false;
   /**
-   * The results of interpreting the fields, for HTTP/2 and for the layer above it. They are stored
-   * here so that a repeated block is interpreted only once.
+   * Cached parse results for HTTP/2 and for the layer above it, so that a repeated block is parsed
+   * only once.
    */
   head: unknown = undefined;
   parsed: unknown = undefined;
 
-  /** Returns the first value of the name, or undefined. */
+  /** Returns the first value for the name, or undefined. */
   get(name: string): string | undefined {
     for (const field of this.fields) if (field.name === name) return field.value;
     return undefined;

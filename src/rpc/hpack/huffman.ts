@@ -1,15 +1,12 @@
 /**
- * The Huffman code of HPACK (RFC 7541, section 5.2 and appendix B).
+ * HPACK's Huffman code (RFC 7541, section 5.2 and appendix B).
  *
- * The code is canonical: shorter codes come first, and codes of equal length ascend with the
- * symbol. So the lengths alone define the table in the RFC. Decoding uses a state machine that
- * reads four bits at a time. No code is shorter than five bits, so a step gives at most one
- * symbol.
+ * The code is canonical (shorter codes come first, and codes of equal length are in symbol order),
+ * so the lengths alone define the RFC's table. Decoding uses a state machine that consumes four
+ * bits at a time. No code is shorter than five bits, so each step emits at most one symbol.
  */
 
-/**
- * The lengths in bits of the codes for the symbols 0 to 255 and for EOS (RFC 7541, appendix B).
- */
+/** Code lengths in bits for symbols 0 to 255 and EOS (RFC 7541, appendix B). */
 // prettier-ignore
 const CODE_LENGTHS: readonly number[] = [
   13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 28,
@@ -29,9 +26,9 @@ const codes = new Uint32Array(257);
 const lengths: Uint8Array = Uint8Array.from(CODE_LENGTHS);
 
 /**
- * The transitions of the state machine, at position state * 16 + nibble. Bits 0 to 7 hold the next
- * state and bits 8 to 15 the symbol. The flag SYMBOL is set if there is a symbol, and FAILED if
- * the path reaches EOS. The 256 states are the inner nodes of a tree with 257 leaves.
+ * State transitions, indexed by state * 16 + nibble. Bits 0 to 7 hold the next state and bits 8 to
+ * 15 the symbol. SYMBOL is set if a symbol is emitted, and FAILED if the path reaches EOS. The 256
+ * states are the internal nodes of a tree with 257 leaves.
  */
 const transitions = new Uint32Array(256 * 16);
 /**
@@ -54,7 +51,7 @@ function buildCodes(): void {
 }
 
 function buildTransitions(): void {
-  // The tree: children[node * 2 + bit] is an inner node (>= 0), or -1 - symbol for a leaf.
+  // The tree: children[node * 2 + bit] is an internal node (>= 0), or -1 - symbol for a leaf.
   const children = new Int32Array(256 * 2);
   let nodes = 1;
   for (let symbol = 0; symbol <= EOS; symbol++) {
@@ -96,18 +93,15 @@ function buildTransitions(): void {
 buildCodes();
 buildTransitions();
 
-/**
- * Returns the largest number of bytes that `length` encoded bytes can stand for. No code is
- * shorter than five bits.
- */
+/** Returns the maximum decoded size of `length` bytes. No code is shorter than five bits. */
 export function huffmanDecodedBytesMax(length: number): number {
   return Math.floor((length * 8) / 5);
 }
 
 /**
- * Decodes source[start, end) into the beginning of `target` and returns the number of bytes.
- * Returns -1 if the string is malformed: it contains EOS, or its padding is longer than seven bits
- * or not all ones. The target must have room for `huffmanDecodedBytesMax(end - start)` bytes.
+ * Decodes source[start, end) to the start of `target` and returns the decoded size. Returns -1 if
+ * the string is malformed: it contains EOS, or its padding is longer than seven bits or not all
+ * ones. `target` must hold at least `huffmanDecodedBytesMax(end - start)` bytes.
  */
 export function huffmanDecode(source: Uint8Array, start: number, end: number, target: Uint8Array): number {
   let state = 0;
@@ -126,20 +120,14 @@ export function huffmanDecode(source: Uint8Array, start: number, end: number, ta
   return written;
 }
 
-/**
- * Returns the number of bytes that the string takes when it is encoded. Each character is one byte
- * (latin1).
- */
+/** Returns the encoded size of a latin1 string. */
 export function huffmanEncodedBytes(text: string): number {
   let bits = 0;
   for (let i = 0; i < text.length; i++) bits += lengths[text.charCodeAt(i) & 0xff]!;
   return (bits + 7) >>> 3;
 }
 
-/**
- * Encodes the string into `target` from `at` on and returns the position behind it. Each character
- * is one byte (latin1).
- */
+/** Encodes a latin1 string into `target` at `at`, and returns the offset after it. */
 export function huffmanEncode(text: string, target: Uint8Array, at: number): number {
   let held = 0;
   let heldBits = 0;

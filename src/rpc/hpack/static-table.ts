@@ -1,7 +1,4 @@
-/**
- * The static table of HPACK (RFC 7541, appendix A). The first entry has index 1, as in the
- * encoding.
- */
+/** HPACK's static table (RFC 7541, appendix A). Indexes start at 1, as on the wire. */
 import { HeaderField, headerNameOf } from "./header-field.ts";
 
 // prettier-ignore
@@ -19,10 +16,10 @@ const ENTRIES: readonly (readonly [string, string])[] = [
   ["via", ""], ["www-authenticate", ""],
 ];
 
-/** The number of entries. Dynamic entries begin at the next index. */
+/** The number of entries. Dynamic entries start at the next index. */
 export const STATIC_TABLE_LENGTH = 61;
 
-/** The fields by index, from 1 to 61. Position 0 holds a field that no index may refer to. */
+/** The fields by index, from 1 to 61. Position 0 is a placeholder that no index may refer to. */
 export const STATIC_TABLE: readonly HeaderField[] = [
   new HeaderField("", "", 0, false),
   ...ENTRIES.map(([name, value]) => new HeaderField(name, value, headerNameOf(name), true)),

@@ -1,21 +1,21 @@
 /**
- * Remembers which of the peer's streams have ended lately, and how.
+ * Tracks which of the peer's streams were closed recently, and how.
  *
- * Frames may still arrive for a stream that this side has reset, because the peer did not know of
- * it yet. Those frames are ignored. Frames for a stream that ended normally, or that the peer has
- * skipped, are errors (RFC 9113, sections 5.1 and 5.1.1). The last 256 streams are remembered. For
- * older ones the answer is "forgotten".
+ * Frames that arrive for a stream that this side has reset are ignored, because the peer may not
+ * have seen the reset yet. Frames for a stream that ended normally, or whose ID the peer skipped,
+ * are errors (RFC 9113, sections 5.1 and 5.1.1). Only the last 256 streams are tracked, and older
+ * ones are reported as "forgotten".
  */
 const REMEMBERED = 256;
 
-/** Says what is known of a stream that is not open. */
+/** What is known about a stream that is not open. */
 export type ClosedStream = "ended" | "reset" | "skipped" | "forgotten";
 
-/** The streams of one connection that have ended lately. */
+/** The recently closed streams of one connection. */
 export class ClosedStreams {
   /**
-   * Each element is twice the id of a stream, plus 1 if this side has reset it. Its position
-   * follows from the id.
+   * Each element is the stream ID times two, plus 1 if this side reset the stream. Its slot is
+   * derived from the ID.
    */
   #ring: Float64Array | undefined;
 
@@ -24,10 +24,7 @@ export class ClosedStreams {
     this.#ring[(id >>> 1) % REMEMBERED] = id * 2 + (resetByUs ? 1 : 0);
   }
 
-  /**
-   * Returns how a stream ended. The id must not be higher than the newest one that the peer has
-   * used.
-   */
+  /** Returns how a stream ended. The ID must not exceed the highest one that the peer has used. */
   lookUp(id: number): ClosedStream {
     if (this.#ring === undefined) return "skipped";
     const found = this.#ring[(id >>> 1) % REMEMBERED]!;

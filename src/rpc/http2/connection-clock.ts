@@ -1,16 +1,12 @@
 /**
- * The timeouts of one connection: for the handshake, for incomplete frames, for writes and windows
- * without progress, for keepalive, and for a graceful end. A connection has no timer of its own.
- * The server or client checks all connections at regular intervals, so each timeout may be late by
- * one interval.
+ * Enforces a connection's timeouts: handshake, incomplete frames, stalled writes and windows,
+ * keepalive, and graceful shutdown. Connections have no timers of their own. The server or client
+ * sweeps them all periodically, so a timeout may fire up to one interval late.
  */
 import type { Http2Connection } from "./connection.ts";
 import { Http2ErrorCode } from "./protocol.ts";
 
-/**
- * How long a server that is closing waits for the answer to its PING before it sends the second
- * GOAWAY.
- */
+/** How long a draining server waits for its PING to be acknowledged before it sends the second GOAWAY. */
 const DRAIN_PING_MS = 2000;
 
 /** Checks the timeouts of one connection. */
@@ -24,7 +20,7 @@ export class ConnectionClock {
   #writeSinceMs = 0;
   #writesDone = 0;
   #drainingSinceMs = 0;
-  /** It is false in a client, which sends pings only while it has calls. */
+  /** False for a client, which pings only while it has calls. */
   readonly #pingsWhenIdle: boolean;
   readonly keepaliveTimeMs: number;
 
@@ -36,7 +32,7 @@ export class ConnectionClock {
     this.keepaliveTimeMs = keepaliveTimeMs;
   }
 
-  /** Ends the connection, or one of its streams, if a timeout has passed. */
+  /** Ends the connection, or one of its streams, if a timeout has expired. */
   check(nowMs: number): void {
     const connection = this.#connection;
     this.#checkHandshake(nowMs);

@@ -1,6 +1,6 @@
 /**
- * Tests the parts of a connection that need no peer: limits, budgets, queues, the memory of closed
- * streams, and message heads.
+ * Tests the connection components that need no peer: limits, budgets, queues, closed-stream
+ * tracking, and message headers.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -11,7 +11,7 @@ import { HTTP2_LIMITS, resolveHttp2Limits, sweepIntervalMs } from "./limits.ts";
 import { errorCodeName } from "./protocol.ts";
 import { StreamSendQueue } from "./send-queue.ts";
 
-test("Limits are the defaults unless given, and must be whole numbers in range", () => {
+test("limits have defaults and must be integers in range", () => {
   assert.equal(resolveHttp2Limits(undefined), HTTP2_LIMITS);
   assert.equal(resolveHttp2Limits({ concurrentStreamsMax: 5 }).concurrentStreamsMax, 5);
   for (const bad of [
@@ -26,13 +26,13 @@ test("Limits are the defaults unless given, and must be whole numbers in range",
   }
 });
 
-test("Timeouts are checked four times within the shortest of them, and at least once a second", () => {
+test("timeouts are checked four times within the shortest one, and at least once a second", () => {
   assert.equal(sweepIntervalMs(HTTP2_LIMITS), 1000);
   assert.equal(sweepIntervalMs({ ...HTTP2_LIMITS, frameTimeoutMs: 100 }), 25);
   assert.equal(sweepIntervalMs(HTTP2_LIMITS, 40), 10);
 });
 
-test("A token bucket allows its burst, and then as much as time and work have earned", () => {
+test("a token bucket allows its burst, then whatever time and work have earned", () => {
   const budget = new TokenBucket(3, 0);
   assert.deepEqual(
     [1, 2, 3, 4].map(() => budget.spend()),
@@ -52,7 +52,7 @@ test("A token bucket allows its burst, and then as much as time and work have ea
   for (let i = 0; i < 100; i++) assert.equal(quick.spend(), true);
 });
 
-test("Closed streams are known while they are recent", () => {
+test("recently closed streams are remembered", () => {
   const closed = new ClosedStreams();
   assert.equal(closed.lookUp(1), "skipped");
   closed.add(1, false);
@@ -67,7 +67,7 @@ test("Closed streams are known while they are recent", () => {
   assert.equal(closed.lookUp(2_147_483_647), "reset");
 });
 
-test("A send queue gives back the bytes in order, however they are put in and taken out", () => {
+test("a send queue returns bytes in order, however they are enqueued and dequeued", () => {
   fc.assert(
     fc.property(
       fc.array(fc.oneof(fc.nat(6000), fc.constantFrom(0, 4096, 4097, 20_000)), { maxLength: 20 }),
@@ -81,8 +81,8 @@ test("A send queue gives back the bytes in order, however they are put in and ta
           const bytes = Uint8Array.from({ length }, () => next++ & 0xff);
           expected.push(...bytes);
           queue.push(bytes);
-          // Small writes were copied, so the caller may use its memory again. It must not change
-          // large ones.
+          // Small writes are copied, so the caller may reuse their memory. It must not modify large
+          // ones.
           if (length <= 4096) bytes.fill(0);
           const [copy, count] = takes[i % takes.length]!;
           const take = Math.min(count, queue.bytes);
@@ -103,7 +103,7 @@ test("A send queue gives back the bytes in order, however they are put in and ta
   );
 });
 
-test("Error codes have names", () => {
+test("error codes have names", () => {
   assert.equal(errorCodeName(11), "ENHANCE_YOUR_CALM");
   assert.equal(errorCodeName(99), "code 99");
 });

@@ -1,10 +1,10 @@
 /**
- * One HTTP/2 connection on a socket, as a server or as a client (RFC 9113). This file has its
- * life, its streams, and what it receives. `Sender` sends, `FrameReader` divides the bytes into
- * frames, and `FrameRules` has the rules for each type of frame.
+ * One HTTP/2 connection, server or client (RFC 9113). This file covers its lifecycle, its streams
+ * and the receive path. `Sender` handles sending, `Http2FrameReader` splits the input into frames,
+ * and `FrameRules` has the rules for each frame type.
  *
- * Nothing that a peer sends causes an exception. Either the frame is handled, or the stream is
- * reset, or the connection is closed with a GOAWAY.
+ * No input from the peer causes an exception. Either the frame is handled, or the stream is reset,
+ * or the connection is closed with a GOAWAY.
  */
 import type { Socket } from "node:net";
 import { HpackDecoder } from "../hpack/decoder.ts";
@@ -32,14 +32,14 @@ import type { Turn } from "./turn-end-writes.ts";
 import { StreamTable } from "./stream-table.ts";
 
 /**
- * How long received bytes are still read and dropped after a GOAWAY that ends the connection at
- * once. Without this, a TCP reset could destroy the GOAWAY before the peer has read it.
+ * How long input is still read and discarded after a GOAWAY that closes the connection immediately.
+ * Otherwise a TCP reset could discard the GOAWAY before the peer has read it.
  */
 export const LINGER_MS = 500;
 
 /**
- * One connection. It is made when the socket is connected, in a server when the preface was read.
- * It sends its settings at once.
+ * Created once the socket is connected or, on a server, once the preface has been read. Sends its
+ * SETTINGS immediately.
  */
 export class Http2Connection {
   readonly socket: Socket;
@@ -52,38 +52,31 @@ export class Http2Connection {
   readonly receiveWindow: ReceiveWindow;
   readonly controlBudget: TokenBucket;
   readonly resetBudget: TokenBucket;
-  /**
-   * The highest stream that the peer has opened (server) or that this side has opened (client).
-   */
+  /** The highest stream ID opened by the peer (server) or by this side (client). */
   lastStreamId = 0;
   /** The peer's SETTINGS_MAX_CONCURRENT_STREAMS. */
   peerStreamsMax: number = STREAM_ID_MAX;
   isClosed = false;
-  /** It is true if no new streams may be opened, because one of the two sides has sent GOAWAY. */
+  /** Whether either side has sent GOAWAY, so that no new streams may be opened. */
   isDraining = false;
   settingsReceived = false;
   settingsAcknowledged = false;
-  /** It is true while a header block has begun and not ended. */
+  /** Whether a header block is partially received. */
   isInBlock = false;
-  /**
-   * The number of complete frames that were received. All frames of a header block count as one.
-   */
+  /** Number of complete frames received. All frames of a header block count as one. */
   framesDone = 0;
-  /** It is true if something was received since the timeouts were last checked. */
+  /** Whether anything was received since the last timeout check. */
   wasActive = false;
-  /** Client: true if the server has answered a request. */
+  /** Client: whether the server has responded to any request. */
   hasAnswered = false;
-  /**
-   * The bytes that may still arrive for streams that this side has reset: as many as their windows
-   * allowed.
-   */
+  /** Bytes that may still be in flight for streams that this side has reset, based on their windows. */
   lateBytes = 0;
   readonly #events: Http2ConnectionEvents;
   readonly #turn: Turn;
   readonly #reader: Http2FrameReader;
   #isDirty = false;
   #finalStreamId = STREAM_ID_MAX;
-  /** The error with which the peer has announced the end of the connection, or an empty text. */
+  /** Describes the error in the peer's GOAWAY, or is empty. */
   #farewell = "";
   readonly #pings: (() => void)[] = [];
   #pingsSent = 0;
@@ -122,8 +115,8 @@ export class Http2Connection {
   }
 
   /**
-   * Processes received bytes. The listener also calls it, with the bytes that it has read to
-   * recognise the protocol.
+   * Processes received bytes. The listener also calls this with the bytes that it read to detect
+   * the protocol.
    */
   receive(chunk: Buffer): void {
     this.wasActive = true;
@@ -146,14 +139,14 @@ export class Http2Connection {
     if (!this.isClosed && !this.#reader.isPaused && !this.sender.isFlooded) this.socket.resume();
   }
 
-  /** Client: true if a stream can be opened now. */
+  /** Client: whether a stream can be opened now. */
   get hasRoom(): boolean {
     return !this.isDraining && !this.isClosed && this.streams.size < this.peerStreamsMax && this.lastStreamId < STREAM_ID_MAX - 2;
   }
 
   /**
-   * Client: opens a stream. `hasRoom` must be true. The caller must send the head of the request
-   * at once, because ids must be sent in order.
+   * Client: opens a stream. `hasRoom` must be true. The caller must send the request headers
+   * immediately, because stream IDs must be used in order.
    */
   openStream(listener: StreamListener): Stream {
     this.lastStreamId = this.lastStreamId === 0 ? 1 : this.lastStreamId + 2;
@@ -163,7 +156,7 @@ export class Http2Connection {
     });
     this.streams.add(stream);
     if (this.lastStreamId >= STREAM_ID_MAX - 2) {
-      // There are no further ids (RFC 9113, section 5.1.1), so this is the last stream. No GOAWAY
+      // Stream IDs are exhausted (RFC 9113, section 5.1.1), so this is the last stream. No GOAWAY
       // is sent, because it would end this stream too.
       this.isDraining = true;
       this.#events.onGoaway(Http2ErrorCode.NO_ERROR, "the connection has no stream ids left");
@@ -171,10 +164,7 @@ export class Http2Connection {
     return stream;
   }
 
-  /**
-   * Sends a PING. The callback runs when the answer arrives. If 16 answers are missing, no further
-   * PING is sent.
-   */
+  /** Sends a PING and calls back when it is acknowledged. Does nothing if 16 are already outstanding. */
   ping(onAnswer: () => void): void {
     if (this.isClosed || this.#pings.length >= 16) return;
     this.#pings.push(onAnswer);
@@ -184,11 +174,11 @@ export class Http2Connection {
   }
 
   /**
-   * Closes the connection gracefully: there are no new streams, and open ones may finish.
+   * Shuts the connection down gracefully: no new streams are allowed, but open ones may finish.
    *
-   * A server still serves streams that are already on their way. It sends a first GOAWAY without a
-   * limit. When the peer has surely received that, a second one names the last stream (RFC 9113,
-   * section 6.8).
+   * A server still serves streams that are already in flight. It first sends a GOAWAY with the
+   * maximum stream ID and, once the peer is known to have received that, a second one with the
+   * actual last stream ID (RFC 9113, section 6.8).
    */
   drain(): void {
     if (this.isClosed || this.isDraining) return;
@@ -202,18 +192,18 @@ export class Http2Connection {
     }
   }
 
-  /** Closes the connection now. Open streams are reset. */
+  /** Closes the connection immediately, resetting open streams. */
   close(code: number, reason: string): void {
     this.#end(code, reason, code === Http2ErrorCode.NO_ERROR ? undefined : new Http2Error(code, "us", reason));
   }
 
-  /** Destroys the socket without telling the peer. */
+  /** Destroys the socket without notifying the peer. */
   destroy(code: number, by: "us" | "network", reason: string): void {
     if (!this.isClosed) this.#finish(new Http2Error(code, by, reason), by);
     this.socket.destroy();
   }
 
-  /** Writes everything that was sent in this turn. */
+  /** Writes everything that was queued in this event-loop iteration. */
   flush(): void {
     this.#isDirty = false;
     if (this.isClosed) return;
@@ -222,31 +212,28 @@ export class Http2Connection {
     this.#isDirty = false;
   }
 
-  /** Resets a stream without telling its listener. */
+  /** Resets a stream without notifying its listener. */
   resetStream(stream: Stream, code: number): void {
     if (stream.isClosed || this.isClosed) return;
     this.sender.rstStream(stream.id, code);
     this.#removeStream(stream, true);
   }
 
-  /**
-   * Server: refuses a stream that was just opened. The peer may try again, but only a limited
-   * number of times.
-   */
+  /** Server: refuses a newly opened stream. The peer may retry, but only a limited number of times. */
   refuseStream(stream: Stream): void {
     this.resetStream(stream, Http2ErrorCode.REFUSED_STREAM);
     this.chargeReset();
   }
 
   /**
-   * Charges the peer for a stream that ended because of its behaviour, as if it had reset the
-   * stream. Closes the connection if there are too many.
+   * Charges the peer for a stream that it caused to fail, as if it had reset the stream. Closes the
+   * connection if there are too many.
    */
   chargeReset(): void {
     if (!this.resetBudget.spend()) this.close(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many streams reset");
   }
 
-  /** Resets a stream because of an error on it, and tells its listener. */
+  /** Resets a stream because of a stream error, and notifies its listener. */
   failStream(stream: Stream, code: number, reason: string): void {
     if (stream.isClosed) return;
     const { listener } = stream;
@@ -255,9 +242,9 @@ export class Http2Connection {
   }
 
   /**
-   * Charges the peer for decompression, because a few bytes can cause much work. A message may
-   * become 64 times as large for free. Each further 256 KiB counts like a frame that does no work.
-   * Returns false if there were too many and the connection was closed.
+   * Charges the peer for decompression, because a few bytes can cause a lot of work. Expansion up
+   * to 64 times is free, and each further 256 KiB counts as one overhead frame. Returns false if
+   * the budget ran out and the connection was closed.
    */
   chargeInflation(compressedBytes: number, inflatedBytes: number): boolean {
     for (let bytes = inflatedBytes - compressedBytes * 64; bytes >= 262_144; bytes -= 262_144) {
@@ -273,7 +260,7 @@ export class Http2Connection {
       this.resetBudget.earn();
       this.#removeStream(stream, false);
     } else if (this.isServer) {
-      // The response is complete, so the rest of the request is useless (RFC 9113, section 8.1).
+      // The response is complete, so the rest of the request is not needed (RFC 9113, section 8.1).
       this.sender.rstStream(stream.id, Http2ErrorCode.NO_ERROR);
       this.#removeStream(stream, true);
     }
@@ -291,19 +278,19 @@ export class Http2Connection {
     stream.ungranted = 0;
   }
 
-  /** Notes that bytes were read, or will never be read. */
+  /** Records that bytes were consumed or discarded. */
   onRead(bytes: number): void {
     this.receiveWindow.read(bytes);
     this.grant();
   }
 
-  /** Allows the peer to send more on the connection, if the window has shrunk enough. */
+  /** Replenishes the connection's receive window if it has shrunk enough. */
   grant(): void {
     const bytes = this.receiveWindow.grant();
     if (bytes > 0 && !this.isClosed) this.sender.windowUpdate(0, bytes);
   }
 
-  /** Server: opens a stream for a request with a valid head. */
+  /** Server: opens a stream for a request with valid headers. */
   onRequest(id: number, block: HeaderBlock, end: boolean): Stream {
     const stream = new Stream(this, id, IGNORING_LISTENER, {
       send: this.sender.initialWindow,
@@ -317,12 +304,12 @@ export class Http2Connection {
     return stream;
   }
 
-  /** Server: tells whether the peer may open the stream with this id now. */
+  /** Server: returns whether the peer may open a stream with this ID now. */
   mayOpen(id: number): boolean {
     return this.streams.size < this.limits.concurrentStreamsMax && id <= this.#finalStreamId;
   }
 
-  /** Notes that the peer has sent END_STREAM. */
+  /** Records that the peer has sent END_STREAM. */
   onRemoteEnd(stream: Stream): void {
     stream.remoteEnded = true;
     if (!stream.localEnded || stream.isClosed) return;
@@ -361,13 +348,13 @@ export class Http2Connection {
     else this.closeIfDrained();
   }
 
-  /** Closes the connection because the peer has broken the protocol or a limit. */
+  /** Closes the connection because the peer has violated the protocol or a limit. */
   fail(code: number, reason: string): false {
     this.close(code, reason);
     return false;
   }
 
-  /** Tells whether a frame or a header block is incomplete. */
+  /** Whether a frame or header block is partially received. */
   get isInFrame(): boolean {
     return this.isInBlock || this.#reader.isInFrame;
   }
@@ -378,8 +365,8 @@ export class Http2Connection {
       this.streams.size === 0 &&
       (!this.isServer || this.#finalStreamId !== STREAM_ID_MAX || this.#pings.length === 0)
     ) {
-      // The last responses may still be in our buffers or in those of the operating system. A slow
-      // reader has time to receive them.
+      // The last responses may still be in our buffers or the kernel's, so give a slow reader time
+      // to receive them.
       this.#end(Http2ErrorCode.NO_ERROR, "", undefined, this.isServer ? this.limits.writeTimeoutMs : LINGER_MS);
     }
   }
@@ -414,8 +401,8 @@ export class Http2Connection {
   }
 
   /**
-   * Handles a peer that causes many answers but does not read them. A server stops reading until
-   * the peer reads. A client destroys the connection.
+   * Handles a peer that elicits many responses without reading them. A server stops reading until
+   * the peer catches up. A client destroys the connection.
    */
   #onFlooded(): void {
     if (this.isClosed) return;
@@ -425,10 +412,7 @@ export class Http2Connection {
     else this.destroy(Http2ErrorCode.ENHANCE_YOUR_CALM, "us", "the server does not read");
   }
 
-  /**
-   * Server: sends the second GOAWAY, when the peer has received the first one or has had enough
-   * time.
-   */
+  /** Server: sends the second GOAWAY, once the peer has received the first or has had enough time to. */
   finishDrain(): void {
     if (this.isClosed || !this.isServer || this.#finalStreamId !== STREAM_ID_MAX) return;
     this.#finalStreamId = this.lastStreamId;
@@ -442,8 +426,8 @@ export class Http2Connection {
     this.streams.delete(stream);
     if (this.isServer) this.closedStreams.add(stream.id, resetByUs);
     if (resetByUs && !stream.remoteEnded && stream.receiveWindow > 0) {
-      // No more bytes can arrive than the window of the connection allows. Anything that we allow
-      // later is sent behind our RST_STREAM, so the peer knows of the reset by then.
+      // Late data is also capped by the connection window. Any later WINDOW_UPDATE follows our
+      // RST_STREAM, so the peer knows of the reset by then.
       this.lateBytes = Math.min(this.lateBytes + stream.receiveWindow, this.limits.connectionWindowBytes);
     }
     if (stream.queue !== undefined) this.sender.forget(stream);
@@ -456,7 +440,7 @@ export class Http2Connection {
   }
 
   #onSocketEnd(): void {
-    // The peer has closed its side. HTTP/2 cannot use a half-closed connection.
+    // The peer has closed its side, and HTTP/2 cannot use a half-closed connection.
     if (this.isClosed) this.socket.destroy();
     else
       this.#end(

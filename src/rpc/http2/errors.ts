@@ -1,17 +1,17 @@
-/** Why an HTTP/2 connection ended. For streams, a code of RFC 9113, section 7, is reported. */
+/**
+ * The error for an HTTP/2 connection that has ended. Streams report only an error code (RFC 9113,
+ * section 7).
+ */
 import { errorCodeName } from "./protocol.ts";
 
-/** Reports that a connection ended without being asked to. */
+/** Reports that a connection ended unexpectedly. */
 export class Http2Error extends Error {
   override readonly name = "Http2Error";
-  /** A code of RFC 9113, section 7. */
+  /** An error code from RFC 9113, section 7. */
   readonly code: number;
-  /**
-   * Says who has ended the connection: this side because of the peer, the peer with a GOAWAY, or
-   * the network.
-   */
+  /** Who ended the connection: this side in response to the peer, the peer with a GOAWAY, or the network. */
   readonly by: "us" | "peer" | "network";
-  /** The message without the code. The code says nothing if the network was the cause. */
+  /** The message without the code, which is meaningless for network failures. */
   readonly reason: string;
 
   constructor(code: number, by: "us" | "peer" | "network", reason: string, options?: { readonly cause?: unknown }) {

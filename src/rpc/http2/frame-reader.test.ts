@@ -33,7 +33,7 @@ const anyFrame = fc.record({
   payload: fc.uint8Array({ maxLength: 60 }),
 });
 
-test("The same frames are read, however their bytes are divided", () => {
+test("the same frames are read however their bytes are split", () => {
   fc.assert(
     fc.property(fc.array(anyFrame, { maxLength: 12 }), fc.array(fc.nat(80), { minLength: 1, maxLength: 60 }), (frames, cuts) => {
       const bytes = Buffer.concat(frames.map((one) => frame(one.type, one.flags, one.streamId, one.payload)));
@@ -42,7 +42,7 @@ test("The same frames are read, however their bytes are divided", () => {
       let at = 0;
       for (let i = 0; at < bytes.length; i++) {
         const end = Math.min(bytes.length, at + (cuts[i % cuts.length]! || 1));
-        // The chunk is a copy that is erased afterwards. Frames may use a chunk only during the
+        // Pass a copy and overwrite it afterward, because frames may use a chunk only during the
         // call.
         const chunk = Buffer.from(bytes.subarray(at, end));
         reader.push(chunk);
@@ -59,7 +59,7 @@ test("The same frames are read, however their bytes are divided", () => {
 });
 
 for (const cut of [0, 3, 9, 12]) {
-  test(`A frame above the limit is refused by its header, cut at ${cut}, and nothing is read after it`, () => {
+  test(`an oversized frame is rejected from its header, split at ${cut}, and nothing after it is read`, () => {
     const collector = new Collector();
     const reader = new Http2FrameReader(collector);
     const bytes = Buffer.concat([frame(0, 0, 1, Buffer.alloc(16_385)), frame(0, 0, 1)]);
@@ -70,7 +70,7 @@ for (const cut of [0, 3, 9, 12]) {
   });
 }
 
-test("A sink that returns false receives nothing more", () => {
+test("a sink that returns false receives nothing more", () => {
   const collector = new Collector();
   collector.stopAfter = 1;
   const reader = new Http2FrameReader(collector);
@@ -78,7 +78,7 @@ test("A sink that returns false receives nothing more", () => {
   assert.equal(collector.frames.length, 1);
 });
 
-test("The reserved bit of the stream id is ignored", () => {
+test("the reserved bit of the stream ID is ignored", () => {
   const collector = new Collector();
   const bytes = frame(0, 0, 1);
   bytes[5] = 0x80;

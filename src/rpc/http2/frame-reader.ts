@@ -1,25 +1,25 @@
 /**
- * Divides the bytes of a socket into frames (RFC 9113, section 4.1). If a frame lies within one
- * chunk, it is passed on without a copy. Otherwise it is collected in a buffer of its own. The
- * reader holds at most one frame.
+ * Splits a socket's bytes into frames (RFC 9113, section 4.1). A frame contained in one chunk is
+ * delivered without a copy, and any other is reassembled in its own buffer. At most one frame is
+ * buffered.
  */
 import { FRAME_BYTES_DEFAULT, HTTP2_FRAME_HEADER_BYTES } from "./protocol.ts";
 
 /** Receives the frames. */
 export interface FrameSink {
   /**
-   * Receives a frame with the payload source[start, end). It returns false if the reader must stop
-   * because the connection has ended.
+   * Receives a frame whose payload is source[start, end). Returns false to stop the reader because
+   * the connection has ended.
    */
   onFrame(type: number, flags: number, streamId: number, source: Buffer, start: number, end: number): boolean;
-  /** Called for a frame that is longer than FRAME_BYTES_DEFAULT. Nothing more is read. */
+  /** Called for a frame larger than FRAME_BYTES_DEFAULT. Nothing more is read. */
   onFrameTooLarge(length: number): void;
 }
 
-/** Divides the bytes of one connection into frames. */
+/** Splits one connection's input into frames. */
 export class Http2FrameReader {
   readonly #sink: FrameSink;
-  /** The beginning of an incomplete frame, and how many of its bytes have arrived. */
+  /** The partial frame, and how many of its bytes have arrived. */
   #held: Buffer | undefined;
   #heldBytes = 0;
   #stopped = false;
@@ -30,12 +30,12 @@ export class Http2FrameReader {
     this.#sink = sink;
   }
 
-  /** Tells whether a frame has begun and not ended. */
+  /** Whether a frame is partially received. */
   get isInFrame(): boolean {
     return this.#heldBytes > 0;
   }
 
-  /** Reads the next bytes. The sink decides whether it keeps views of them after this call. */
+  /** Feeds the next bytes. The sink may retain views of them after this call. */
   push(chunk: Buffer): void {
     let at = 0;
     if (this.#stopped) return;
@@ -76,7 +76,7 @@ export class Http2FrameReader {
     this.#unread!.push(chunk);
   }
 
-  /** Drops the incomplete frame and reads nothing more. */
+  /** Drops any partial frame and stops reading. */
   stop(): void {
     this.#stopped = true;
     this.#unread = undefined;
@@ -107,8 +107,8 @@ export class Http2FrameReader {
   }
 
   /**
-   * Completes the incomplete frame with bytes of the chunk. Returns how many bytes it has used, or
-   * -1 if the reader must stop or wait for more.
+   * Completes the partial frame from the chunk. Returns the number of bytes consumed, or -1 if the
+   * reader must stop or wait for more.
    */
   #completeHeld(chunk: Buffer): number {
     let held = this.#held!;

@@ -1,4 +1,4 @@
-/** Tests the rules of RFC 9113, one test for each: what a peer does, and how the server reacts. */
+/** One test per rule of RFC 9113: what a peer does, and how the server reacts. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { frame, grpcMessage, number32, RawPeer, settingsPayload } from "../test/raw-peer.ts";
@@ -12,7 +12,7 @@ const END_HEADERS = 4;
 const PADDED = 8;
 const PRIORITY = 0x20;
 
-/** Frames of a peer that end the connection. Some of them need the peer's encoder. */
+/** Peer frames that cause a connection error. Some need the peer's encoder. */
 const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array[]])[] = [
   ["DATA on stream 0 (6.1)", Http2ErrorCode.PROTOCOL_ERROR, () => [frame(data, 0, 0, [1])]],
   ["DATA on an idle stream (5.1)", Http2ErrorCode.PROTOCOL_ERROR, () => [frame(data, 0, 1, [1])]],
@@ -136,7 +136,7 @@ function call(peer: RawPeer): Buffer[] {
 }
 
 for (const [name, code, parts] of CONNECTION_ERRORS) {
-  test(`The connection ends with ${errorCodeName(code)} after ${name}`, async (context) => {
+  test(`the connection closes with ${errorCodeName(code)} after ${name}`, async (context) => {
     const { port } = await startServer(context);
     const peer = await RawPeer.connect(port);
     peer.send(...parts(peer));
@@ -145,7 +145,7 @@ for (const [name, code, parts] of CONNECTION_ERRORS) {
   });
 }
 
-/** Frames of a peer that reset stream 1 and leave the connection open. */
+/** Peer frames that reset stream 1 and leave the connection open. */
 const STREAM_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array[]])[] = [
   ["DATA behind the end (5.1)", Http2ErrorCode.STREAM_CLOSED, (peer) => [...hang(peer), frame(data, 0, 1, [1])]],
   [
@@ -245,12 +245,12 @@ function head(peer: RawPeer, ...fields: string[]): Buffer {
 }
 
 for (const [name, code, parts] of STREAM_ERRORS) {
-  test(`The stream is reset with ${errorCodeName(code)} after ${name}, and the connection goes on`, async (context) => {
+  test(`the stream is reset with ${errorCodeName(code)} after ${name}, and the connection continues`, async (context) => {
     const { port, server } = await startServer(context);
     const peer = await RawPeer.connect(port);
     peer.send(...parts(peer));
     assert.equal(await peer.resetCode(1), code);
-    // Late frames for a stream that was reset are not an error.
+    // Late frames for a reset stream are not an error.
     peer.send(frame(data, 0, 1, [1, 2, 3]), frame(windowUpdate, 0, 1, number32(5)));
     assert.equal(await peer.sync(), true);
     await until(() => server.runningCalls === 0);
@@ -258,7 +258,7 @@ for (const [name, code, parts] of STREAM_ERRORS) {
   });
 }
 
-test("Unknown frames and settings, PRIORITY, and WINDOW_UPDATE for ended streams are ignored", async (context) => {
+test("unknown frames and settings, PRIORITY, and WINDOW_UPDATE for closed streams are ignored", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   peer.send(
@@ -273,7 +273,7 @@ test("Unknown frames and settings, PRIORITY, and WINDOW_UPDATE for ended streams
   peer.destroy();
 });
 
-test("Padding is removed from DATA and HEADERS, and priority fields are skipped", async (context) => {
+test("padding is stripped from DATA and HEADERS, and priority fields are skipped", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   const message = grpcMessage(Buffer.from("hello"));
@@ -291,7 +291,7 @@ test("Padding is removed from DATA and HEADERS, and priority fields are skipped"
   peer.destroy();
 });
 
-test("A header block may come in CONTINUATION frames, empty ones among them", async (context) => {
+test("a header block may span CONTINUATION frames, including empty ones", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   const block = peer.request("/test.Raw/Echo");
@@ -307,7 +307,7 @@ test("A header block may come in CONTINUATION frames, empty ones among them", as
   peer.destroy();
 });
 
-test("Bytes may arrive one at a time", async (context) => {
+test("bytes may arrive one at a time", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port, false);
   const bytes = Buffer.concat([CLIENT_PREFACE, frame(settings, 0, 0), ...call(peer)]);
@@ -324,7 +324,7 @@ for (const [name, bytes] of [
   ["something that is not the preface", Buffer.from("PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n")],
   ["an HTTP/1.1 request, when there is no server for it", Buffer.from("GET / HTTP/1.1\r\n\r\n")],
 ] as const) {
-  test(`The connection is closed after ${name}`, async (context) => {
+  test(`the connection is closed after ${name}`, async (context) => {
     const { port } = await startServer(context);
     const peer = await RawPeer.connect(port, false);
     peer.send(bytes);
@@ -332,14 +332,14 @@ for (const [name, bytes] of [
   });
 }
 
-test("The first frame must be SETTINGS (3.4)", async (context) => {
+test("the first frame must be SETTINGS (3.4)", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port, false);
   peer.send(CLIENT_PREFACE, frame(ping, 0, 0, new Uint8Array(8)));
   assert.equal(await peer.goawayCode(), Http2ErrorCode.PROTOCOL_ERROR);
 });
 
-test("A server's settings are those of its limits", async (context) => {
+test("a server's settings reflect its limits", async (context) => {
   const { port } = await startServer(context, {
     limits: {
       concurrentStreamsMax: 7,
@@ -364,7 +364,7 @@ test("A server's settings are those of its limits", async (context) => {
   peer.destroy();
 });
 
-test("More streams than allowed are refused, and others go on (5.1.2)", async (context) => {
+test("streams beyond the limit are refused, and the others continue (5.1.2)", async (context) => {
   const { port } = await startServer(context, { limits: { concurrentStreamsMax: 2 } });
   const peer = await RawPeer.connect(port);
   for (const id of [1, 3, 5]) peer.send(frame(headers, END_HEADERS, id, peer.request("/test.Raw/Hang")));
@@ -378,7 +378,7 @@ test("More streams than allowed are refused, and others go on (5.1.2)", async (c
   peer.destroy();
 });
 
-test("A draining server first announces it, serves late requests, and then names the last stream (6.8)", async (context) => {
+test("a draining server announces shutdown, serves late requests, and then names the last stream (6.8)", async (context) => {
   const { port, server } = await startServer(context);
   const peer = await RawPeer.connect(port);
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Count")));
@@ -397,7 +397,7 @@ test("A draining server first announces it, serves late requests, and then names
   await peer.closed();
 });
 
-test("An early answer stops the request with NO_ERROR (8.1)", async (context) => {
+test("an early response stops the request with NO_ERROR (8.1)", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   peer.send(frame(headers, END_HEADERS, 1, peer.request("/test.Raw/Nothing")));

@@ -1,7 +1,7 @@
 /**
- * The rules for each type of frame: what it must look like and what it does (RFC 9113, sections
- * 5.1, 6 and 8.1). An error on a stream resets the stream, and an error on the connection closes
- * it. Frames that do no work are charged to the connection's budget.
+ * Validation and handling of each frame type (RFC 9113, sections 5.1, 6 and 8.1). A stream error
+ * resets the stream, and a connection error closes the connection. Overhead frames, which do no
+ * useful work, are charged to the connection's budget.
  */
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import type { Http2Connection } from "./connection.ts";
@@ -27,10 +27,7 @@ const EMPTY: Buffer = Buffer.alloc(0);
 /** Applies the rules to the frames of one connection. */
 export class FrameRules implements FrameSink {
   readonly #connection: Http2Connection;
-  /**
-   * A header block without END_HEADERS so far: its stream (0 if there is none), its flags, and its
-   * parts.
-   */
+  /** The header block that is awaiting END_HEADERS: its stream (0 if none), flags and fragments. */
   #blockStreamId = 0;
   #blockFlags = 0;
   #fragments: Buffer[] = [];
@@ -79,10 +76,7 @@ export class FrameRules implements FrameSink {
     this.#connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, `a frame of ${length} bytes is above the limit`);
   }
 
-  /**
-   * Takes one token from the budget for frames that do no work. Closes the connection if there is
-   * none left.
-   */
+  /** Takes one token from the overhead frame budget, and closes the connection if it is exhausted. */
   #pay(): boolean {
     return (
       this.#connection.controlBudget.spend() ||
@@ -96,11 +90,11 @@ export class FrameRules implements FrameSink {
     );
   }
 
-  /** Tells whether the stream was never opened. */
+  /** Returns whether the stream was never opened. */
   #isIdle(streamId: number): boolean {
     const { isServer, lastStreamId } = this.#connection;
     const ofClient = (streamId & 1) === 1;
-    // Servers open no streams here, so a stream with an even id is always idle.
+    // Servers never open streams here, so an even ID is always idle.
     return !ofClient || streamId > lastStreamId || (!isServer && lastStreamId === 0);
   }
 
@@ -155,8 +149,8 @@ export class FrameRules implements FrameSink {
   }
 
   /**
-   * Charges for data on a stream that this side has reset. It is free up to the size of the
-   * stream's window, because the data may have been on its way already.
+   * Charges for data on a stream that this side has reset. Up to the stream's window is free,
+   * because it may already have been in flight.
    */
   #payLate(bytes: number): boolean {
     const connection = this.#connection;
@@ -170,7 +164,7 @@ export class FrameRules implements FrameSink {
     const connection = this.#connection;
     if (streamId === 0 || this.#isIdle(streamId))
       return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "a frame for an idle stream");
-    // A client may reset streams at any time, so it drops frames that were on their way.
+    // A client may reset streams at any time, so it discards frames that were in flight.
     if (!connection.isServer) return this.#payLate(bytes);
     switch (connection.closedStreams.lookUp(streamId)) {
       case "ended":
@@ -219,8 +213,7 @@ export class FrameRules implements FrameSink {
   #addFragment(source: Buffer, start: number, end: number): boolean {
     const { limits } = this.#connection;
     this.#connection.isInBlock = true;
-    // The bytes are copied. A view would keep the socket's whole buffer in memory until the block
-    // is complete.
+    // Copy, because a view would pin the socket's entire buffer until the block is complete.
     this.#fragments.push(end > start ? Buffer.from(source.subarray(start, end)) : EMPTY);
     this.#fragmentBytes += end - start;
     if (this.#fragmentBytes > limits.headerBlockBytesMax || this.#fragments.length > limits.continuationFramesMax + 1) {
@@ -233,8 +226,7 @@ export class FrameRules implements FrameSink {
     const connection = this.#connection;
     if (end - start > connection.limits.headerBlockBytesMax)
       return connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "a header block too long");
-    // Every block is decoded, even if its stream is closed, because the tables of both sides must
-    // stay equal.
+    // Decode every block, even for a closed stream, to keep both sides' HPACK tables in sync.
     const block = connection.decoder.decode(source, start, end);
     if (block === undefined) return connection.fail(Http2ErrorCode.COMPRESSION_ERROR, connection.decoder.error);
     const last = (flags & FLAG_END_STREAM) !== 0;
@@ -255,7 +247,7 @@ export class FrameRules implements FrameSink {
     } else {
       const problem = responseProblem(head);
       if (problem !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, problem);
-      // An informational response does not count as the response.
+      // An informational (1xx) response is not the final response.
       if (head.status < 200)
         return last
           ? this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "the stream ends before a response")
@@ -275,7 +267,7 @@ export class FrameRules implements FrameSink {
     const connection = this.#connection;
     connection.lastStreamId = streamId;
     const head = messageHeadOf(block);
-    // Fields beyond the limit were dropped. So a required field that seems to be missing may have
+    // Fields beyond the limit were dropped, so a required field that appears to be missing may have
     // been among them.
     const problem = requestProblem(head);
     let refusal = -1;
@@ -301,8 +293,8 @@ export class FrameRules implements FrameSink {
     if (stream === undefined) return this.#pay();
     const code = source.readUInt32BE(start);
     connection.onPeerReset(stream, code, code === Http2ErrorCode.REFUSED_STREAM, "the peer reset the stream");
-    // A server may refuse streams or end them early. But a client that resets streams causes work
-    // for nothing, so it is charged.
+    // A server may refuse streams or end them early, but a client that resets streams causes wasted
+    // work and is charged.
     return connection.isServer ? this.#payReset() : !connection.isClosed;
   }
 
@@ -342,8 +334,8 @@ export class FrameRules implements FrameSink {
     }
     if (length % 6 !== 0) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "SETTINGS of a wrong length");
     if (!this.#pay()) return false;
-    // Only the last value counts (RFC 9113, section 6.5.3). So a frame with many changes causes
-    // only one loop over the streams.
+    // Only the last value counts (RFC 9113, section 6.5.3), so a frame with many changes costs only
+    // one pass over the streams.
     let initialWindow = -1;
     for (let at = start; at < end; at += 6) {
       const id = source.readUInt16BE(at);
@@ -399,7 +391,7 @@ export class FrameRules implements FrameSink {
     return !connection.isClosed;
   }
 
-  /** Ignores PRIORITY, which is deprecated, but checks its form (RFC 9113, section 5.3). */
+  /** Validates and then ignores PRIORITY, which is deprecated (RFC 9113, section 5.3). */
   #onPriority(streamId: number, length: number): boolean {
     const connection = this.#connection;
     if (streamId === 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0");

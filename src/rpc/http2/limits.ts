@@ -1,102 +1,93 @@
 /**
- * The limits on what a peer may use. Every limit is an option with a default. Its comment says
- * what happens when the limit is reached. Numbers of bytes are memory that is held for the peer.
- * Times are checked at least once a second, or four times within the shortest of them.
+ * Limits on the resources that a peer may consume. Each is an option with a default, and its
+ * comment says what happens when it is reached. Byte counts refer to memory held on the peer's
+ * behalf. Timeouts are checked at least once per second, or four times per shortest timeout.
  */
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 
 /** The limits of one HTTP/2 connection and its streams. */
 export interface Http2Limits {
   /**
-   * How many streams the peer may have open at the same time (SETTINGS_MAX_CONCURRENT_STREAMS).
+   * Maximum number of streams that the peer may have open (SETTINGS_MAX_CONCURRENT_STREAMS).
    * Further ones are refused with REFUSED_STREAM.
    */
   readonly concurrentStreamsMax: number;
-  /** The window of a stream: how many bytes the peer may send before they are read. */
+  /** The stream flow-control window: how many unread bytes the peer may send. */
   readonly streamWindowBytes: number;
   /**
-   * The window of the connection. It grows again when bytes arrive, not when they are read. So a
-   * stream that nobody reads does not stop the others.
+   * The connection flow-control window. It is replenished when bytes arrive rather than when they
+   * are read, so that one unread stream does not block the others.
    */
   readonly connectionWindowBytes: number;
   /**
-   * How many unread bytes a connection may have before its window shrinks. Together with
-   * connectionWindowBytes, this bounds the unread bytes of a connection.
+   * Number of unread bytes above which the connection's window shrinks. Together with
+   * connectionWindowBytes, this bounds a connection's unread bytes.
    */
   readonly unreadBytesMax: number;
   /**
-   * The size of the largest list of headers, after decoding (SETTINGS_MAX_HEADER_LIST_SIZE). A
-   * call with a larger one fails, and the excess is not stored.
+   * Maximum decoded header list size (SETTINGS_MAX_HEADER_LIST_SIZE). A call that exceeds it fails,
+   * and the excess is not stored.
    */
   readonly headerListBytesMax: number;
   /**
-   * The size of the largest header block before decoding, which is HEADERS with its CONTINUATION
-   * frames. A larger one closes the connection with ENHANCE_YOUR_CALM.
+   * Maximum encoded header block size: HEADERS plus its CONTINUATION frames. Exceeding it closes
+   * the connection with ENHANCE_YOUR_CALM.
    */
   readonly headerBlockBytesMax: number;
   /**
-   * The number of CONTINUATION frames for one block. Further ones close the connection with
+   * Maximum number of CONTINUATION frames per block. Exceeding it closes the connection with
    * ENHANCE_YOUR_CALM.
    */
   readonly continuationFramesMax: number;
   /**
-   * How many frames that do no work the peer may send: at once, and for each second. These are
-   * PING, SETTINGS, PRIORITY, WINDOW_UPDATE, empty DATA, unknown frames, and frames for closed
-   * streams. Each frame that does work allows one more.
+   * Burst size and per-second rate for overhead frames from the peer: PING, SETTINGS, PRIORITY,
+   * WINDOW_UPDATE, empty DATA, unknown frames, and frames for closed streams. Each frame that does
+   * useful work earns one more.
    *
-   * Compressed messages count too. A message may become 64 times as large for free. Each further
-   * 256 KiB counts as one frame. Above the limit, the connection is closed with ENHANCE_YOUR_CALM.
+   * Compressed messages count too: expansion up to 64 times is free, and each further 256 KiB
+   * counts as one frame. Exceeding the limit closes the connection with ENHANCE_YOUR_CALM.
    */
   readonly controlFramesBurst: number;
   readonly controlFramesPerSecond: number;
   /**
-   * How many streams the peer may reset, or make this side reset: at once, and for each second.
-   * Each call that ends normally allows one more. Above the limit, the connection is closed with
+   * Burst size and per-second rate for stream resets that the peer sends or provokes. Each call
+   * that ends normally earns one more. Exceeding the limit closes the connection with
    * ENHANCE_YOUR_CALM.
    *
-   * The value should not be below concurrentStreamsMax. Otherwise a client that cancels all its
-   * calls at the same time looks like an attacker.
+   * The burst should be at least concurrentStreamsMax, or a client that cancels all its calls
+   * together looks like an attacker.
    */
   readonly resetsBurst: number;
   readonly resetsPerSecond: number;
   /**
-   * How many bytes may wait to be written to the socket. Above the first value, data waits in its
-   * stream. Above the second, a server stops reading, and a client closes the connection. This is
-   * checked after each read, so the answers to one read may exceed it.
+   * Thresholds for bytes waiting to be written to the socket. Above the first, data is held in its
+   * stream. Above the second, a server stops reading and a client closes the connection. This is
+   * checked after each read, so the responses to one read may overshoot it.
    */
   readonly outputBytesHigh: number;
   readonly outputBytesMax: number;
   /**
-   * How many bytes may wait in all streams of a connection, for windows or for the socket. Above
+   * Maximum bytes queued across a connection's streams, waiting for a window or the socket. Above
    * this, a stream that sends more is reset with ENHANCE_YOUR_CALM.
    */
   readonly sendQueueBytesMax: number;
-  /**
-   * The time from the first byte to the peer's SETTINGS, and from our SETTINGS to their
-   * acknowledgement.
-   */
+  /** Timeout from the first byte to the peer's SETTINGS, and from our SETTINGS to their acknowledgment. */
   readonly handshakeTimeoutMs: number;
   /**
-   * The time from HEADERS without END_HEADERS to the last CONTINUATION, and from the first byte of
-   * a frame to its last.
+   * Timeout from HEADERS without END_HEADERS to the last CONTINUATION, and from a frame's first
+   * byte to its last.
    */
   readonly frameTimeoutMs: number;
   /**
-   * How long the socket may go without finishing a write. Then the connection is destroyed. A
-   * connection that has ended normally has the same time to deliver its last bytes.
+   * The connection is destroyed if the socket completes no write for this long. A gracefully closed
+   * connection gets the same time to deliver its last bytes.
    */
   readonly writeTimeoutMs: number;
-  /**
-   * How long the peer may leave a stream with waiting data without a window. Then the stream is
-   * reset with CANCEL.
-   */
+  /** A stream with queued data is reset with CANCEL if the peer grants it no window for this long. */
   readonly windowTimeoutMs: number;
-  /** After this time without any received byte, a PING is sent. 0 means never. */
+  /** Time without any received bytes after which a PING is sent. 0 disables keepalive. */
   readonly keepaliveTimeMs: number;
-  /**
-   * How long to wait for an answer to the PING, or for any other byte. Then the connection is
-   * destroyed.
-   */
+  /** How long to wait for the PING's acknowledgment, or any other byte, before destroying the connection. */
   readonly keepaliveTimeoutMs: number;
 }
 
@@ -127,16 +118,16 @@ export const HTTP2_LIMITS: Http2Limits = {
 const TIMEOUT: readonly [number, number] = [1, Number.MAX_SAFE_INTEGER];
 
 /**
- * The lowest and highest values that are allowed, if they are not 0 and the largest whole number.
- * A timeout of 0 would pass at once. So 0 is refused unless it means "never".
+ * Allowed ranges, where they differ from 0 to the maximum safe integer. A timeout of 0 would expire
+ * immediately, so 0 is rejected unless it means "never".
  */
 const RANGES: Readonly<Partial<Record<keyof Http2Limits, readonly [number, number]>>> = {
-  // A client may use the default size until it has read our settings.
+  // A client may use the default window size until it has read our SETTINGS.
   streamWindowBytes: [65_535, 2_147_483_647],
   connectionWindowBytes: [65_535, 2_147_483_647],
   concurrentStreamsMax: [1, 4_294_967_295],
   headerListBytesMax: [1, 4_294_967_295],
-  // Each handshake has two SETTINGS frames that are charged.
+  // Each handshake is charged for two SETTINGS frames.
   controlFramesBurst: [4, Number.MAX_SAFE_INTEGER],
   outputBytesHigh: [1, Number.MAX_SAFE_INTEGER],
   outputBytesMax: [1, Number.MAX_SAFE_INTEGER],
@@ -148,8 +139,8 @@ const RANGES: Readonly<Partial<Record<keyof Http2Limits, readonly [number, numbe
 };
 
 /**
- * Returns the value of an option, or `otherwise` if it is undefined. Throws RangeError if it is
- * not a whole number in the range.
+ * Returns an option's value, or `otherwise` if it is undefined. Throws RangeError unless it is an
+ * integer in range.
  */
 export function wholeNumber(
   name: string,
@@ -165,10 +156,7 @@ export function wholeNumber(
   return value;
 }
 
-/**
- * Returns the given limits, and defaults for the others. Throws RangeError if one is not a whole
- * number in its range.
- */
+/** Merges the given limits with the defaults. Throws RangeError unless each is an integer in its range. */
 export function resolveHttp2Limits(given: Partial<Http2Limits> | undefined): Http2Limits {
   if (given === undefined) return HTTP2_LIMITS;
   const limits: Record<keyof Http2Limits, number> = { ...HTTP2_LIMITS };
@@ -180,8 +168,8 @@ export function resolveHttp2Limits(given: Partial<Http2Limits> | undefined): Htt
 }
 
 /**
- * Returns the interval at which timeouts have to be checked. `timeoutMs` is a further timeout
- * besides those in the limits.
+ * Returns the interval at which timeouts must be checked. `timeoutMs` is an additional timeout to
+ * take into account.
  */
 export function sweepIntervalMs(limits: Http2Limits, timeoutMs = 0): number {
   const { handshakeTimeoutMs, frameTimeoutMs, writeTimeoutMs, windowTimeoutMs, keepaliveTimeMs, keepaliveTimeoutMs } = limits;

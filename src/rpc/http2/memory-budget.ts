@@ -1,6 +1,6 @@
 /**
- * Bounds the bytes that are held because of peers: for one connection, and through its parent for
- * all connections together.
+ * Limits the memory held on behalf of peers: per connection and, through a parent budget, across
+ * all connections.
  */
 export class MemoryBudget {
   readonly bytesMax: number;
@@ -12,12 +12,12 @@ export class MemoryBudget {
     this.#parent = parent;
   }
 
-  /** The number of bytes that are taken now. */
+  /** Bytes currently reserved. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  /** Takes bytes from the budget. Returns false, and takes nothing, if there are not enough. */
+  /** Reserves bytes. Returns false, reserving nothing, if there are not enough. */
   take(bytes: number): boolean {
     if (this.#bytes + bytes > this.bytesMax) return false;
     if (this.#parent !== undefined && !this.#parent.take(bytes)) return false;
@@ -25,10 +25,7 @@ export class MemoryBudget {
     return true;
   }
 
-  /**
-   * Takes bytes even if that exceeds the bound. This is for bytes that exist already and will soon
-   * be given back.
-   */
+  /** Reserves bytes even beyond the limit. For memory that is already allocated and will be released soon. */
   takeAnyway(bytes: number): void {
     this.#bytes += bytes;
     this.#parent?.takeAnyway(bytes);

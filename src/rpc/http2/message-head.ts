@@ -1,27 +1,26 @@
 /**
- * The meaning of a header block for HTTP/2 itself, and whether it is malformed (RFC 9113, sections
- * 8.1 to 8.3). The block may belong to a request, a response or trailers. Each distinct block is
- * interpreted only once.
+ * Parses and validates a request, response or trailer header block at the HTTP/2 level (RFC 9113,
+ * sections 8.1 to 8.3). Each distinct block is parsed only once.
  */
 import { HeaderName, type HeaderBlock } from "../hpack/header-field.ts";
 
 /** The pseudo-headers of a block, and the other fields that HTTP/2 itself uses. */
 export interface MessageHead {
-  /** Why the block is malformed, or an empty text. */
+  /** Why the block is malformed, or an empty string. */
   problem: string;
   method: string | undefined;
   scheme: string | undefined;
   path: string | undefined;
   authority: string | undefined;
-  /** The status, or 0 if there is none. */
+  /** The status, or 0 if absent. */
   status: number;
-  /** The value of content-length, or -1 if there is none. */
+  /** The value of content-length, or -1 if absent. */
   contentLength: number;
-  /** It is true if there is any pseudo-header. Trailers must have none. */
+  /** Whether the block has any pseudo-header. Trailers must have none. */
   pseudo: boolean;
 }
 
-/** Returns the head of a block. Equal blocks give the same object. */
+/** Parses a block. The result is cached on the block. */
 export function messageHeadOf(block: HeaderBlock): MessageHead {
   if (block.head !== undefined) return block.head as MessageHead;
   const head: MessageHead = {
@@ -99,8 +98,8 @@ function interpret(block: HeaderBlock, head: MessageHead): void {
 }
 
 /**
- * Returns why the head cannot open a request, or an empty text if it can. CONNECT is not
- * supported, so every request needs method, scheme and path.
+ * Returns why the headers are invalid for a request, or an empty string. CONNECT is not supported,
+ * so every request needs a method, scheme and path.
  */
 export function requestProblem(head: MessageHead): string {
   if (head.problem !== "") return head.problem;
@@ -111,7 +110,7 @@ export function requestProblem(head: MessageHead): string {
   return "";
 }
 
-/** Returns why the head cannot open a response, or an empty text if it can. */
+/** Returns why the headers are invalid for a response, or an empty string. */
 export function responseProblem(head: MessageHead): string {
   if (head.problem !== "") return head.problem;
   if (head.status === 0) return "a response without :status";
@@ -121,7 +120,7 @@ export function responseProblem(head: MessageHead): string {
   return "";
 }
 
-/** Returns why the head cannot be trailers, or an empty text if it can. */
+/** Returns why the headers are invalid as trailers, or an empty string. */
 export function trailersProblem(head: MessageHead): string {
   return head.problem !== "" ? head.problem : head.pseudo ? "trailers with a pseudo-header" : "";
 }

@@ -1,16 +1,15 @@
 /**
- * The frames that wait to be written to one socket. They are built in chunks of memory from a
- * pool. Everything that a turn of the event loop has produced is written at once. A connection
- * with nothing to send holds no chunk. Large payloads are not copied: they go to the socket as
- * separate pieces between the chunks.
+ * A socket's outgoing frame buffer. Frames are built in pooled chunks, and everything produced in
+ * one event-loop iteration is written together. An idle connection holds no chunk. Large payloads
+ * are not copied, but written as separate pieces between the chunks.
  */
 import type { Socket } from "node:net";
 import { FRAME_BYTES_DEFAULT, HTTP2_FRAME_HEADER_BYTES, FrameType } from "./protocol.ts";
 
 const CHUNK_BYTES = 32_768;
-/** How many free chunks are kept. Together they have 2 MiB. */
+/** Maximum number of pooled chunks, 2 MiB in total. */
 const FREE_CHUNKS_MAX = 64;
-/** If this many bytes wait, they are written before the end of the turn. */
+/** Pending size at which output is flushed before the end of the event-loop iteration. */
 const EARLY_WRITE_BYTES = 65_536;
 /**
  * Payloads up to this size are copied into the chunk, because a separate piece costs more than the
@@ -20,21 +19,21 @@ export const COPIED_BYTES_MAX = 8192;
 
 interface Chunk {
   readonly buffer: Buffer;
-  /** How many parts of the chunk the socket is still reading. */
+  /** Number of the chunk's regions that the socket has yet to write. */
   inFlight: number;
 }
 
-/** The free chunks of one server or client. */
+/** The chunk pool of one server or client. */
 export class ChunkPool {
   readonly #free: Chunk[] = [];
 
-  /** Returns a chunk with room for `bytes`. */
+  /** Returns a chunk of at least `bytes` bytes. */
   take(bytes: number): Chunk {
     if (bytes > CHUNK_BYTES) return { buffer: Buffer.allocUnsafeSlow(bytes), inFlight: 0 };
     return this.#free.pop() ?? { buffer: Buffer.allocUnsafeSlow(CHUNK_BYTES), inFlight: 0 };
   }
 
-  /** Takes back a chunk that nobody reads any more. */
+  /** Returns a chunk that is no longer in use to the pool. */
   give(chunk: Chunk): void {
     if (chunk.buffer.length === CHUNK_BYTES && this.#free.length < FREE_CHUNKS_MAX) this.#free.push(chunk);
   }
@@ -42,7 +41,7 @@ export class ChunkPool {
 
 const NO_BUFFER: Buffer = Buffer.alloc(0);
 
-/** The frames that wait for one socket. */
+/** The frames pending for one socket. */
 export class Output {
   /** The chunk in which the next frame is built. Call `reserve` first. */
   buffer: Buffer = NO_BUFFER;
@@ -51,25 +50,19 @@ export class Output {
   readonly #socket: Socket;
   readonly #pool: ChunkPool;
   #chunk: Chunk | undefined;
-  /** The bytes from #start to `position` were not given to the socket yet. */
+  /** The bytes from #start to `position` have not been passed to the socket yet. */
   #start = 0;
   #pieces: Buffer[] | undefined;
   #pieceChunks: (Chunk | undefined)[] | undefined;
   #pieceBytes = 0;
-  /** The chunks of the writes that the socket has not finished, in order. */
+  /** The chunks of the socket's in-flight writes, in order. */
   readonly #inFlight: (Chunk | undefined)[] = [];
-  /**
-   * The last frame, if it is a DATA frame that can still grow: its position in `buffer`, its
-   * length and its stream.
-   */
+  /** Offset in `buffer`, length and stream of the last frame, if it is a DATA frame that can still grow. */
   #dataAt = -1;
   #dataLength = 0;
   #dataStreamId = 0;
   readonly #onWritten: (error?: Error | null) => void;
-  /**
-   * The number of writes that the socket has finished. If it does not change, the peer does not
-   * read.
-   */
+  /** Number of completed socket writes. If it stalls, the peer is not reading. */
   writesDone = 0;
 
   constructor(socket: Socket, pool: ChunkPool) {
@@ -78,31 +71,28 @@ export class Output {
     this.#onWritten = (error) => this.#written(error);
   }
 
-  /** The bytes that were not given to the socket yet. */
+  /** Bytes not yet passed to the socket. */
   get pendingBytes(): number {
     return this.#pieceBytes + this.position - this.#start;
   }
 
-  /** The bytes that the operating system has not taken yet, including `pendingBytes`. */
+  /** Bytes not yet accepted by the OS, including `pendingBytes`. */
   get unsentBytes(): number {
     return this.pendingBytes + this.#socket.writableLength;
   }
 
-  /** Tells whether the socket has unfinished writes. */
+  /** Whether the socket has writes in flight. */
   get isWriting(): boolean {
     return this.#inFlight.length > 0;
   }
 
-  /**
-   * Makes room for this many bytes at `position`. The last DATA frame cannot grow any more
-   * afterwards.
-   */
+  /** Ensures space for this many bytes at `position`. The last DATA frame can no longer grow afterwards. */
   reserve(bytes: number): void {
     this.#dataAt = -1;
     if (this.buffer.length - this.position < bytes) this.#nextChunk(bytes);
   }
 
-  /** Writes the header of a frame. Call `reserve` first. */
+  /** Writes a frame header. Call `reserve` first. */
   header(length: number, type: number, flags: number, streamId: number): void {
     const { buffer } = this;
     const at = this.position;
@@ -119,9 +109,9 @@ export class Output {
   }
 
   /**
-   * Makes room for `length` bytes of a stream's data and returns its position in `buffer`. The
-   * room is in the last frame if that belongs to the same stream and can grow, else in a new
-   * frame. `length` is at most FRAME_BYTES_DEFAULT.
+   * Reserves `length` bytes for a stream's data and returns their offset in `buffer`. Extends the
+   * last frame if it belongs to the same stream and can grow, and otherwise starts a new one.
+   * `length` is at most FRAME_BYTES_DEFAULT.
    */
   data(streamId: number, length: number, flags: number): number {
     const at = this.#dataAt;
@@ -155,8 +145,8 @@ export class Output {
   }
 
   /**
-   * Sets flags on the last frame, if it is a DATA frame of this stream that can still grow.
-   * Returns whether it was.
+   * Sets flags on the last frame if it is a DATA frame of this stream that can still grow. Returns
+   * whether it did.
    */
   flagData(streamId: number, flags: number): boolean {
     if (this.#dataAt < 0 || this.#dataStreamId !== streamId) return false;
@@ -165,19 +155,19 @@ export class Output {
     return true;
   }
 
-  /** Adds bytes as a separate piece. They must not change until they are written. */
+  /** Appends bytes without copying them. They must not be modified until they are written. */
   piece(bytes: Uint8Array): void {
     this.#dataAt = -1;
     this.#closeRegion();
     this.#addPiece(bytes instanceof Buffer ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength), undefined);
   }
 
-  /** Tells whether so many bytes wait that they should be written before the turn ends. */
+  /** Whether enough bytes are pending to flush before the end of the event-loop iteration. */
   get wantsEarlyWrite(): boolean {
     return this.pendingBytes >= EARLY_WRITE_BYTES;
   }
 
-  /** Gives all waiting bytes to the socket, in one system call. */
+  /** Passes all pending bytes to the socket, in one system call. */
   flush(): void {
     this.#dataAt = -1;
     const pieces = this.#pieces;
@@ -204,7 +194,7 @@ export class Output {
     this.#socket.uncork();
   }
 
-  /** Drops the waiting bytes. Chunks that the socket may still read do not return to the pool. */
+  /** Drops the pending bytes. Chunks that the socket may still be reading are not returned to the pool. */
   drop(): void {
     this.#chunk = undefined;
     this.buffer = NO_BUFFER;
@@ -244,8 +234,7 @@ export class Output {
   #written(error: Error | null | undefined): void {
     this.writesDone++;
     const chunk = this.#inFlight.shift();
-    // After an error it is not known whether the operating system still reads the chunk, so it
-    // does not return to the pool.
+    // After an error the OS may still be reading the chunk, so it is not returned to the pool.
     if (error !== undefined && error !== null) return;
     if (chunk === undefined || --chunk.inFlight > 0) return;
     if (chunk !== this.#chunk) {

@@ -1,6 +1,6 @@
-/** The numbers of HTTP/2 (RFC 9113): types of frames, flags, error codes, settings and sizes. */
+/** HTTP/2 constants (RFC 9113): frame types, flags, error codes, settings and sizes. */
 
-/** The types of frames (section 6). */
+/** Frame types (section 6). */
 export const FrameType = {
   data: 0,
   headers: 1,
@@ -24,7 +24,7 @@ export const FLAG_END_HEADERS = 0x4;
 export const FLAG_PADDED = 0x8;
 export const FLAG_PRIORITY = 0x20;
 
-/** The error codes (section 7). */
+/** Error codes (section 7). */
 export const Http2ErrorCode = {
   NO_ERROR: 0,
   PROTOCOL_ERROR: 1,
@@ -49,7 +49,7 @@ export function errorCodeName(code: number): string {
   return ERROR_NAMES[code] ?? `code ${code}`;
 }
 
-/** The settings (section 6.5.2). */
+/** Setting identifiers (section 6.5.2). */
 export const Http2Setting = {
   headerTableSize: 1,
   enablePush: 2,
@@ -59,21 +59,19 @@ export const Http2Setting = {
   maxHeaderListSize: 6,
 } as const;
 
-/** The length of a frame's header: length, type, flags and stream id (section 4.1). */
+/** Size of a frame header: length, type, flags and stream ID (section 4.1). */
 export const HTTP2_FRAME_HEADER_BYTES = 9;
-/**
- * The length of a frame that every peer accepts. This side neither sends nor accepts longer ones.
- */
+/** The frame size that every peer accepts. We neither send nor accept larger frames. */
 export const FRAME_BYTES_DEFAULT = 16_384;
 /** The largest value of SETTINGS_MAX_FRAME_SIZE. */
 export const FRAME_BYTES_MAX = 16_777_215;
-/** The size of windows before any SETTINGS, and the largest possible size (section 6.9). */
+/** The initial window size before any SETTINGS, and the maximum window size (section 6.9). */
 export const WINDOW_BYTES_DEFAULT = 65_535;
 export const WINDOW_BYTES_MAX = 2_147_483_647;
-/** The highest id of a stream (section 5.1.1). */
+/** The highest stream ID (section 5.1.1). */
 export const STREAM_ID_MAX = 2_147_483_647;
 /** The size of the dynamic table before any SETTINGS (section 6.5.2). */
 export const HEADER_TABLE_BYTES_DEFAULT = 4096;
 
-/** The first bytes that a client sends (section 3.4). */
+/** The client connection preface (section 3.4). */
 export const CLIENT_PREFACE: Buffer = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "latin1");

@@ -1,7 +1,7 @@
 /**
- * How many bytes the peer may still send on a connection (RFC 9113, section 5.2). The window grows
- * again when data arrives, not when it is read. So a stream that nobody reads does not stop the
- * others. The window shrinks only if more than `unreadBytesMax` bytes are unread.
+ * Connection-level flow control for received data (RFC 9113, section 5.2). The window is
+ * replenished when data arrives rather than when it is read, so a stalled stream does not block the
+ * others. It shrinks only when more than `unreadBytesMax` bytes are unread.
  */
 import type { Http2Limits } from "./limits.ts";
 
@@ -18,24 +18,21 @@ export class ReceiveWindow {
     this.#left = limits.connectionWindowBytes;
   }
 
-  /**
-   * Notes that bytes have arrived, padding included. Returns false if there were more than the
-   * window allowed.
-   */
+  /** Records received bytes, including padding. Returns false if they exceed the window. */
   take(bytes: number): boolean {
     this.#left -= bytes;
     this.#unread += bytes;
     return this.#left >= 0;
   }
 
-  /** Notes that bytes were read, or will never be read. */
+  /** Records bytes that were read or discarded. */
   read(bytes: number): void {
     this.#unread -= bytes;
   }
 
   /**
-   * Returns by how much to enlarge the window now. It is 0 until half of the window is used up.
-   * The bytes count as allowed from now on.
+   * Replenishes the window and returns the increment to send, which is 0 until half of the window
+   * is used.
    */
   grant(): number {
     const excess = this.#unread - this.#unreadBytesMax;

@@ -1,7 +1,7 @@
 /**
- * The data of one stream that waits for a window or for the socket. Small writes are copied
- * together, so that they later leave in a few frames. Large ones are kept without a copy and must
- * not change. The connection's `sendQueueBytesMax` is the bound.
+ * Outbound data of one stream that is waiting for a flow-control window or for the socket. Small
+ * writes are coalesced so that they go out in few frames. Large ones are retained without copying
+ * and must not be modified. Bounded by the connection's `sendQueueBytesMax`.
  */
 import type { HeaderTemplate } from "../hpack/encoder.ts";
 
@@ -9,10 +9,10 @@ const GATHERED_BYTES_MAX = 4096;
 const TAIL_BYTES_MIN = 512;
 const TAIL_BYTES_MAX = 16_384;
 
-/** Trailers that wait behind the data. */
+/** Trailers queued behind the data. */
 export interface Trailers {
   readonly template: HeaderTemplate | undefined;
-  /** Names and values in turn, which follow those of the template. */
+  /** Alternating names and values, sent after those of the template. */
   readonly fields: readonly string[] | undefined;
 }
 
@@ -20,21 +20,21 @@ interface Piece {
   readonly bytes: Buffer;
   start: number;
   end: number;
-  /** It is true if the bytes behind `end` can be used for further data. */
+  /** Whether more data can be appended after `end`. */
   readonly growable: boolean;
 }
 
-/** The waiting data of one stream. */
+/** The queued data of one stream. */
 export class StreamSendQueue {
-  /** The number of waiting bytes. */
+  /** Number of queued bytes. */
   bytes = 0;
-  /** It is true if the stream ends behind the waiting bytes. */
+  /** Whether the stream ends after the queued bytes. */
   ended = false;
   trailers: Trailers | undefined = undefined;
   readonly #pieces: Piece[] = [];
   #first = 0;
 
-  /** Adds bytes. A large array is kept without a copy. */
+  /** Appends bytes. A large array is retained without copying. */
   push(bytes: Uint8Array): void {
     const length = bytes.length;
     if (length === 0) return;
@@ -69,8 +69,8 @@ export class StreamSendQueue {
   }
 
   /**
-   * Removes up to `lengthMax` bytes from the beginning and returns them as a view. It returns only
-   * bytes that lie in one buffer, and nobody changes them afterwards.
+   * Dequeues up to `lengthMax` bytes and returns a view of them. The view never spans buffers, and
+   * its contents are not modified afterward.
    */
   take(lengthMax: number): Buffer {
     const piece = this.#pieces[this.#first]!;

@@ -9,7 +9,7 @@ const { data, headers, rstStream, settings, windowUpdate } = FrameType;
 const END_STREAM = 1;
 const END_HEADERS = 4;
 
-test("Data waits for the windows of stream and connection, and is divided to fit them (5.2)", async (context) => {
+test("data waits for the stream and connection windows, and is split to fit them (5.2)", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 10)));
@@ -21,8 +21,8 @@ test("Data waits for the windows of stream and connection, and is divided to fit
   assert.equal(await peer.sync(), true);
   peer.send(frame(windowUpdate, 0, 1, number32(20)));
   lengths.push((await peer.next((found) => found.type === data))!.payload.length);
-  // A change of the initial window also applies to open streams, even if it makes their windows
-  // smaller.
+  // A change to the initial window size also applies to open streams, even if it shrinks their
+  // windows.
   peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0)), frame(windowUpdate, 0, 1, number32(10)));
   assert.equal(await peer.sync(), true);
   peer.send(frame(windowUpdate, 0, 1, number32(1000)));
@@ -34,7 +34,7 @@ test("Data waits for the windows of stream and connection, and is divided to fit
   peer.destroy();
 });
 
-test("Small messages also stay within the connection's window, however large the streams' windows are (5.2)", async (context) => {
+test("small messages also respect the connection window, however large the stream windows are (5.2)", async (context) => {
   const { port } = await startServer(context);
   const peer = await RawPeer.connect(port);
   peer.send(frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 0x7fff_ffff)));
@@ -62,15 +62,15 @@ test("Small messages also stay within the connection's window, however large the
   peer.destroy();
 });
 
-test("Messages of two streams that are sent by turns in one turn of the loop do not mix", async (context) => {
+test("messages sent alternately on two streams in one event-loop iteration do not mix", async (context) => {
   const { port, server } = await startServer(context);
   const open: { send(message: Uint8Array): boolean; end(): void }[] = [];
   server.add({ ...Chat, path: "/test.Raw/Both" }, (call) => {
     open.push(call);
     if (open.length < 2) return;
     for (let i = 0; i < 2; i++) for (const one of open) one.send(Buffer.alloc(10, i));
-    // In this part the messages could mix, because the heads were sent and nothing separates the
-    // messages.
+    // This is where messages could mix, because the headers have been sent and nothing separates
+    // the messages.
     for (let i = 2; i < 50; i++)
       for (const [which, one] of open.entries()) for (let j = 0; j <= which; j++) one.send(Buffer.alloc(10 + i, which * 100 + i));
     for (const one of open) one.end();
@@ -96,7 +96,7 @@ test("Messages of two streams that are sent by turns in one turn of the loop do 
   peer.destroy();
 });
 
-test("More data than the stream's window ends the stream (6.9.1)", async (context) => {
+test("exceeding the stream window resets the stream (6.9.1)", async (context) => {
   const { port } = await startServer(context, { limits: { streamWindowBytes: 70_000 } });
   const peer = await RawPeer.connect(port);
   const message = grpcMessage(new Uint8Array(15_995));
@@ -109,7 +109,7 @@ test("More data than the stream's window ends the stream (6.9.1)", async (contex
   peer.destroy();
 });
 
-test("More data than the connection's window ends the connection (6.9.1)", async (context) => {
+test("exceeding the connection window closes the connection (6.9.1)", async (context) => {
   const { port } = await startServer(context, {
     limits: { streamWindowBytes: 70_000, connectionWindowBytes: 100_000, unreadBytesMax: 0 },
   });
@@ -122,7 +122,7 @@ test("More data than the connection's window ends the connection (6.9.1)", async
   assert.equal(await peer.goawayCode(), Http2ErrorCode.FLOW_CONTROL_ERROR);
 });
 
-test("The window grows again for bytes that a handler has read, and for those it will never read (5.2)", async (context) => {
+test("the window is replenished for bytes that a handler has read or will never read (5.2)", async (context) => {
   const { port } = await startServer(context, {
     limits: { streamWindowBytes: 70_000, connectionWindowBytes: 70_000, unreadBytesMax: 0 },
   });
@@ -130,8 +130,8 @@ test("The window grows again for bytes that a handler has read, and for those it
   const message = grpcMessage(new Uint8Array(15_995));
   for (let id = 1; id < 40; id += 2) {
     peer.send(frame(headers, END_HEADERS, id, peer.request(id % 4 === 1 ? "/test.Raw/Ignore" : "/test.Raw/Count")));
-    // Up to half of the window may be consumed and not given back yet. So the peer sends less than
-    // the other half.
+    // Up to half of the window may be consumed but not yet replenished, so send less than the other
+    // half.
     for (let i = 0; i < 2; i++) peer.send(frame(data, 0, id, message));
     assert.equal(await peer.sync(), true);
     peer.send(frame(rstStream, 0, id, number32(Http2ErrorCode.CANCEL)));
@@ -140,7 +140,7 @@ test("The window grows again for bytes that a handler has read, and for those it
   peer.destroy();
 });
 
-test("Streams that nobody reads do not stop the others on their connection, up to unreadBytesMax", async (context) => {
+test("unread streams do not block others on their connection, up to unreadBytesMax", async (context) => {
   const { port } = await startServer(context, {
     limits: { streamWindowBytes: 70_000, connectionWindowBytes: 70_000, unreadBytesMax: 200_000 },
   });
@@ -162,8 +162,8 @@ test("Streams that nobody reads do not stop the others on their connection, up t
     peer.send(frame(headers, END_HEADERS, id, peer.request("/test.Raw/Ignore")));
     await send(id);
   }
-  // Three streams have as many unread bytes as they may. A fourth, which is read, can continue
-  // without end.
+  // Three streams hold the maximum of unread bytes. A fourth, which is being read, can continue
+  // indefinitely.
   peer.send(frame(headers, END_HEADERS, 7, peer.request("/test.Raw/Count")));
   await send(7);
   peer.send(frame(data, END_STREAM, 7));

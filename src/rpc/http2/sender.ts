@@ -1,10 +1,10 @@
 /**
- * The sending half of a connection: frames, header blocks, and flow control for data (RFC 9113,
+ * The sending half of a connection: frames, header blocks and outbound flow control (RFC 9113,
  * section 5.2).
  *
- * Streams with waiting data take turns, one frame each. Data waits while the socket has more than
- * `outputBytesHigh` to write. Control frames and headers do not wait, because the peer may need
- * them in order to continue.
+ * Streams with queued data are served round-robin, one frame each. Data is held back while the
+ * socket has more than `outputBytesHigh` to write. Control frames and headers bypass this
+ * backpressure, because the peer may need them to make progress.
  */
 import type { Socket } from "node:net";
 import { encodedBytesMax, HpackEncoder, type HeaderTemplate } from "../hpack/encoder.ts";
@@ -26,17 +26,17 @@ import { StreamSendQueue } from "./send-queue.ts";
 import type { Stream } from "./stream.ts";
 import type { Turn } from "./turn-end-writes.ts";
 
-/** A waiting stream is told that it may write again when fewer bytes than this wait. */
+/** A blocked stream is notified that it is writable once its queue falls below this size. */
 export const WRITABLE_BYTES = 32_768;
 
 /** The events that the sender reports to its connection. */
 export interface SenderEvents {
-  /** Called when there is something to write at the end of the turn. */
+  /** Called when there is something to flush at the end of the event-loop iteration. */
   onDirty(): void;
   /** Called when the last frame of the stream is in the output. */
   onLocalEnd(stream: Stream): void;
   /**
-   * Called when a stream wants to send more, although more than `sendQueueBytesMax` bytes wait in
+   * Called when a stream tries to send while more than `sendQueueBytesMax` bytes are queued across
    * all streams.
    */
   onQueueFull(stream: Stream): void;
@@ -46,10 +46,10 @@ export interface SenderEvents {
 export class Sender {
   readonly output: Output;
   readonly encoder: HpackEncoder = new HpackEncoder();
-  /** The window of the connection, and the initial window of new streams. */
+  /** The connection's send window, and the initial window of new streams. */
   window: number = WINDOW_BYTES_DEFAULT;
   initialWindow: number = WINDOW_BYTES_DEFAULT;
-  /** The bytes that wait in the streams. */
+  /** Bytes queued across all streams. */
   queuedBytes = 0;
   readonly #limits: Http2Limits;
   readonly #events: SenderEvents;
@@ -66,17 +66,17 @@ export class Sender {
     this.#controlBudget = controlBudget;
   }
 
-  /** Tells whether data must wait for the socket. */
+  /** Whether data must wait for the socket to drain. */
   get isCongested(): boolean {
     return this.output.unsentBytes >= this.#limits.outputBytesHigh;
   }
 
-  /** Tells whether so many bytes wait for the socket that the peer cannot be reading. */
+  /** Whether the socket's backlog is so large that the peer cannot be reading. */
   get isFlooded(): boolean {
     return this.output.unsentBytes >= this.#limits.outputBytesMax;
   }
 
-  /** Sends our SETTINGS. `values` has numbers and values in turn. */
+  /** Sends our SETTINGS. `values` holds alternating identifiers and values. */
   settings(values: readonly number[]): void {
     const { output } = this;
     const length = (values.length / 2) * 6;
@@ -95,7 +95,7 @@ export class Sender {
     this.#events.onDirty();
   }
 
-  /** Sends a PING or an answer to one, with the eight bytes at source[at]. */
+  /** Sends a PING or its acknowledgment, with the eight bytes at source[at] as payload. */
   ping(ack: boolean, source: Buffer, at: number): void {
     const { output } = this;
     output.reserve(HTTP2_FRAME_HEADER_BYTES + 8);
@@ -125,8 +125,8 @@ export class Sender {
   }
 
   /**
-   * Ends a stream: sets END_STREAM on its last frame if that was not written yet, else sends an
-   * empty DATA frame with the flag.
+   * Ends a stream by setting END_STREAM on its last frame or, if that has already been written, by
+   * sending an empty DATA frame with the flag.
    */
   endOfStream(streamId: number): void {
     if (this.output.flagData(streamId, FLAG_END_STREAM)) return;
@@ -135,10 +135,7 @@ export class Sender {
     this.#events.onDirty();
   }
 
-  /**
-   * Sends a header block: the fields of the template, then `fields`, which has names and values in
-   * turn.
-   */
+  /** Sends a header block: the template's fields, then `fields` (alternating names and values). */
   headers(streamId: number, template: HeaderTemplate | undefined, fields: readonly string[] | undefined, end: boolean): void {
     const { output, encoder } = this;
     this.#events.onDirty();
@@ -157,15 +154,13 @@ export class Sender {
       fields === undefined && template !== undefined && template.version === encoder.version
         ? encoder.template(template, buffer, position)
         : this.#encode(template, fields, buffer, position);
-    // The block has at most 16,384 bytes, so the first of the three bytes of its length stays 0.
+    // The block is at most 16,384 bytes, so the high byte of the three-byte length stays 0.
     buffer[position - 8] = (stop - position) >>> 8;
     buffer[position - 7] = stop - position;
     output.position = stop;
   }
 
-  /**
-   * Makes room in the output for data of a stream. Stream.room says what the caller must do then.
-   */
+  /** Reserves space in the output for stream data. See Stream.room for the caller's obligations. */
   room(stream: Stream, length: number, flags: number, referenced: number): number {
     const { output } = this;
     if (
@@ -191,9 +186,7 @@ export class Sender {
     return place;
   }
 
-  /**
-   * Queues data of a stream until the windows and the socket allow sending. Stream.write calls it.
-   */
+  /** Queues stream data until the windows and the socket allow sending it. Called by Stream.write. */
   enqueue(stream: Stream, bytes: Uint8Array): void {
     if (bytes.length === 0) return;
     // A single write may exceed the limit, so that a very large message can always be sent.
@@ -207,10 +200,7 @@ export class Sender {
     if (stream.sendWindow > 0) this.#schedule(stream);
   }
 
-  /**
-   * Handles a new SETTINGS_INITIAL_WINDOW_SIZE of the peer. Returns false if a window becomes too
-   * large.
-   */
+  /** Applies the peer's new SETTINGS_INITIAL_WINDOW_SIZE. Returns false if a window overflows. */
   changeInitialWindow(streams: Iterable<Stream>, size: number): boolean {
     const change = size - this.initialWindow;
     this.initialWindow = size;
@@ -222,7 +212,7 @@ export class Sender {
     return true;
   }
 
-  /** Enlarges the window of a stream. Returns false if it becomes too large. */
+  /** Increases a stream's window. Returns false if it overflows. */
   grantStream(stream: Stream, increment: number): boolean {
     stream.sendWindow += increment;
     if (stream.sendWindow > WINDOW_BYTES_MAX) return false;
@@ -230,7 +220,7 @@ export class Sender {
     return true;
   }
 
-  /** Enlarges the window of the connection. Returns false if it becomes too large. */
+  /** Increases the connection's window. Returns false if it overflows. */
   grantConnection(increment: number): boolean {
     this.window += increment;
     if (this.window > WINDOW_BYTES_MAX) return false;
@@ -238,18 +228,17 @@ export class Sender {
     return true;
   }
 
-  /** Drops the waiting data of a stream that has ended. */
+  /** Discards the queued data of a closed stream. */
   forget(stream: Stream): void {
     if (stream.queue === undefined) return;
     this.#release(stream.queue.bytes);
     stream.queue = undefined;
-    // The stream may still be in the list of those that can send. It has no queue, so it is
-    // skipped there.
+    // The stream may still be on the send list, where it is skipped because it has no queue.
   }
 
   /**
-   * Moves waiting data into the output, as far as the windows and the socket allow. It is called
-   * at the end of each turn in which something has changed.
+   * Moves as much queued data into the output as the windows and the socket allow. Called at the
+   * end of each event-loop iteration in which something changed.
    */
   pump(): void {
     while (this.#first !== undefined && this.window > 0 && !this.isCongested) {
@@ -272,8 +261,8 @@ export class Sender {
     this.window -= length;
     this.#release(length);
     stream.stalledAtMs = 0;
-    // A frame that a window has cut short earns nothing for the peer. Otherwise a peer could pay
-    // for tiny windows with the frames that they cause.
+    // A frame truncated by a window earns the peer no credit. Otherwise tiny windows would pay for
+    // their own updates with the frames that they cause.
     if (last || length === FRAME_BYTES_DEFAULT) this.#earn();
     if (length <= COPIED_BYTES_MAX) {
       const place = output.data(stream.id, length, flags);
@@ -318,10 +307,7 @@ export class Sender {
     this.#last = stream;
   }
 
-  /**
-   * Gives the peer credit for a full DATA frame: for one WINDOW_UPDATE of the stream, and one of
-   * the connection.
-   */
+  /** Credits the peer for a full DATA frame: one WINDOW_UPDATE for the stream and one for the connection. */
   #earn(): void {
     this.#controlBudget.earn();
     this.#controlBudget.earn();
@@ -345,10 +331,7 @@ export class Sender {
     return at;
   }
 
-  /**
-   * Sends a block that may not fit into one frame, as HEADERS and CONTINUATION frames with nothing
-   * in between.
-   */
+  /** Sends a block that may exceed one frame, as HEADERS followed directly by CONTINUATION frames. */
   #longHeaders(streamId: number, block: Buffer, stop: number, end: boolean): void {
     const { output } = this;
     let type: number = FrameType.headers;

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import type { Stream } from "./stream.ts";
 import { StreamTable } from "./stream-table.ts";
 
-test("the table holds what a Map would hold, whichever ids the peer skips", () => {
+test("the table matches a Map, whichever IDs the peer skips", () => {
   const step = fc.record({ skipped: fc.constantFrom(0, 0, 3, 63, 1_023), closes: fc.option(fc.nat()) });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 300, size: "max" }), (steps) => {
@@ -16,7 +16,7 @@ test("the table holds what a Map would hold, whichever ids the peer skips", () =
         all.push(stream);
         table.add(stream);
         map.set(stream.id, stream);
-        // The stream may have been closed before.
+        // The stream may already be closed.
         const closed = closes === null ? undefined : all[closes % all.length]!;
         if (closed !== undefined) table.delete(closed);
         map.delete(closed?.id ?? 0);

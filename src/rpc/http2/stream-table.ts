@@ -1,20 +1,20 @@
 /**
- * The open streams of a connection, by their ids.
+ * The open streams of a connection, keyed by ID.
  *
- * A Map would keep closed streams alive. V8 gives it a new table whenever many entries have come
- * and gone, and each old table points to the next one. Once one of them is in the old generation,
- * collections of the young generation must keep all later tables and their streams. With a Map, each
- * call moved 480 bytes to the old generation.
+ * A Map would retain closed streams. V8 allocates a new backing table after many insertions and
+ * deletions, and each old table points to its successor. Once one is promoted to the old
+ * generation, young-generation collections must keep all later tables and their streams. With a
+ * Map, each call promoted 480 bytes.
  */
 import type { Stream } from "./stream.ts";
 
-/** The peer chooses the ids. It does not know this factor, so it cannot make them share a bucket. */
+/** The peer chooses stream IDs, so a secret factor prevents it from forcing hash collisions. */
 const SECRET_FACTOR = (Math.random() * 2 ** 32) | 1;
 const BUCKETS_LOG2_MIN = 2;
 
 const bucketsOf = (log2: number): (Stream | undefined)[] => Array.from({ length: 1 << log2 }, () => undefined);
 
-/** A hash table whose chains go through the streams. It doubles when it is full, and never shrinks. */
+/** A hash table with intrusive chains. It doubles when full and never shrinks. */
 export class StreamTable {
   size = 0;
   #log2 = BUCKETS_LOG2_MIN;
@@ -26,7 +26,7 @@ export class StreamTable {
     return stream;
   }
 
-  /** Adds a stream whose id is not in the table. */
+  /** Adds a stream. Its ID must not already be in the table. */
   add(stream: Stream): void {
     if (this.size === this.#buckets.length) {
       const streams = this.values();
@@ -65,7 +65,7 @@ export class StreamTable {
   }
 
   #bucketOf(id: number): number {
-    // Ids that follow each other get buckets that follow each other. Only the higher bits are mixed.
+    // Consecutive IDs map to consecutive buckets. Only the high bits are mixed.
     const number = id >>> 1;
     const start = Math.imul(number >>> this.#log2, SECRET_FACTOR) >>> (32 - this.#log2);
     return (start + number) & (this.#buckets.length - 1);

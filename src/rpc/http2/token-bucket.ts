@@ -1,7 +1,7 @@
 /**
- * A bucket of tokens, which limits what a peer may do without doing useful work. It is refilled by
- * time and by useful work, but never above its burst. The time is read only when the bucket is
- * empty. So after a long quiet time, a peer may use up to two bursts at once.
+ * A token bucket that rate-limits a peer's unproductive activity. It refills with time and with
+ * useful work, up to its burst size. The clock is read only when the bucket is empty, so after a
+ * long idle period a peer can spend up to two bursts at once.
  */
 export class TokenBucket {
   readonly #burst: number;
@@ -16,10 +16,7 @@ export class TokenBucket {
     this.#refilledAtMs = performance.now();
   }
 
-  /**
-   * Takes one token. Returns false if there is none, which means that the peer has exceeded the
-   * limit.
-   */
+  /** Takes one token. Returns false if the peer has exceeded the limit. */
   spend(): boolean {
     if (this.#tokens >= 1) {
       this.#tokens--;
@@ -33,7 +30,7 @@ export class TokenBucket {
     return true;
   }
 
-  /** Adds a token, because the peer has done useful work. */
+  /** Adds a token in return for useful work. */
   earn(): void {
     if (this.#tokens < this.#burst) this.#tokens++;
   }

@@ -1,12 +1,12 @@
 /**
- * Writes at the end of each turn of the event loop. Every connection with something to send writes
- * once. So everything that many calls have produced in the turn takes one system call for each
+ * Batches writes until the end of the event-loop iteration. Each connection with pending output
+ * writes once, so everything that the iteration's calls produced costs one system call per
  * connection.
  */
 import { MemoryBudget } from "./memory-budget.ts";
 import { ChunkPool } from "./output.ts";
 
-/** An object that is flushed at the end of a turn. */
+/** An object that is flushed at the end of an event-loop iteration. */
 export interface Flushable {
   flush(): void;
 }
@@ -14,7 +14,7 @@ export interface Flushable {
 /** Shared by the connections of one server or client. */
 export class Turn {
   readonly pool: ChunkPool = new ChunkPool();
-  /** The memory for data that waits in the streams of all connections. */
+  /** Memory budget for data queued in the streams of all connections. */
   readonly sendMemory: MemoryBudget;
   #waiting: Flushable[] = [];
   #spare: Flushable[] = [];
@@ -24,7 +24,7 @@ export class Turn {
     this.sendMemory = new MemoryBudget(sendMemoryBytesMax);
   }
 
-  /** Adds a connection. The caller makes sure that it is added only once before it is flushed. */
+  /** Schedules a flush. The caller must not add the connection again before it is flushed. */
   add(connection: Flushable): void {
     if (this.#waiting.push(connection) === 1) setImmediate(this.#run);
   }

@@ -1,9 +1,5 @@
-/**
- * A self-signed certificate for localhost and 127.0.0.1, and its key. They are only for tests, and
- * the key is not secret.
- */
+/** A self-signed test certificate for localhost and 127.0.0.1, and its key, which is not secret. */
 
-/** The certificate. */
 export const CERTIFICATE = `-----BEGIN CERTIFICATE-----
 MIIBmjCCAUGgAwIBAgIUFfeIc+cCNEoFvL2yU7n/zr9A4kcwCgYIKoZIzj0EAwIw
 FDESMBAGA1UEAwwJbG9jYWxob3N0MCAXDTI2MTEyMjEyMTQ0NloYDzIxMjYxMDI5
@@ -17,7 +13,7 @@ op+5jiqmVbtmGv+nAxwatHoqP9FG7lhMHSme0PVr
 -----END CERTIFICATE-----
 `;
 
-/** The key of the certificate. */
+/** The certificate's private key. */
 export const KEY = `-----BEGIN PRIVATE KEY-----
 MIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQggDk6fzictNkqsgST
 f2ZhinVO/u9JlJGVKxRtIMNJCjmhRANCAAQjOIdIGShvYy9On4FHj/aQI+Bkh07N

@@ -1,17 +1,17 @@
 /**
- * A server with a listener of its own, for tests and measurements. An RpcServer only serves
- * connections that others have accepted.
+ * A server with its own listener, for tests and benchmarks. An RpcServer only serves connections
+ * accepted elsewhere.
  */
 import { createServer, type AddressInfo, type ListenOptions, type Server, type Socket } from "node:net";
 import { createServer as createTlsServer, type TlsOptions } from "node:tls";
 import { RpcServer, type RpcServerOptions } from "../grpc/server.ts";
 
-/** The options of an RpcServer, and the certificate if the listener uses TLS. */
+/** RpcServer options, plus the certificate if the listener uses TLS. */
 export interface ListeningServerOptions extends RpcServerOptions {
   readonly tls?: TlsOptions;
 }
 
-/** A server that listens at one place. */
+/** A server that listens on one address. */
 export class ListeningServer extends RpcServer {
   readonly #listener: Server;
 
@@ -27,7 +27,7 @@ export class ListeningServer extends RpcServer {
     }
   }
 
-  /** Resolves with the port, when the server listens. Without a place, it takes a free port. */
+  /** Resolves with the port once listening. Defaults to a free port. */
   async listen(place: ListenOptions = { port: 0, host: "127.0.0.1" }): Promise<number> {
     await new Promise<void>((resolve, reject) => this.#listener.once("error", reject).listen(place, resolve));
     return (this.#listener.address() as AddressInfo).port;

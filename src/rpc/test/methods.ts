@@ -1,10 +1,10 @@
 /**
- * Methods with very simple encodings: messages are bytes, or bytes in field 1 of a protobuf
- * message (google.protobuf.BytesValue).
+ * Methods with trivial encodings: raw bytes, or bytes in field 1 of a protobuf message
+ * (google.protobuf.BytesValue).
  */
 import type { Method, MethodKind } from "../grpc/method.ts";
 
-/** Makes a method whose messages are plain bytes. */
+/** Creates a method whose messages are raw bytes. */
 export function rawMethod<Kind extends MethodKind>(name: string, kind: Kind): Method<Uint8Array, Uint8Array, Kind> {
   const same = (bytes: Uint8Array): Uint8Array => bytes;
   const copy = (bytes: Uint8Array): Uint8Array => Uint8Array.from(bytes);
@@ -50,7 +50,7 @@ export function decodeBytesValue(bytes: Uint8Array): Uint8Array {
   return Uint8Array.from(bytes.subarray(at));
 }
 
-/** Makes a method of the interoperability service. Its messages are BytesValues. */
+/** Creates a method of the interop service, whose messages are BytesValues. */
 export function interopMethod<Kind extends MethodKind>(name: string, kind: Kind): Method<Uint8Array, Uint8Array, Kind> {
   return {
     path: `/test.Interop/${name}`,

@@ -1,7 +1,4 @@
-/**
- * A peer that sends any bytes that a test wants, and reads frames. It follows no rule of HTTP/2 by
- * itself.
- */
+/** A peer that sends arbitrary bytes and reads frames. It does not follow any HTTP/2 rule automatically. */
 import { connect, type Socket } from "node:net";
 import { HpackDecoder } from "../hpack/decoder.ts";
 import { createHeaderTemplate, HpackEncoder } from "../hpack/encoder.ts";
@@ -16,7 +13,7 @@ export interface RawFrame {
   readonly payload: Buffer;
 }
 
-/** Returns the bytes of a frame. */
+/** Encodes a frame. */
 export function frame(type: number, flags: number, streamId: number, payload: Uint8Array | readonly number[] = []): Buffer {
   const body = Buffer.from(payload);
   const head = Buffer.alloc(9);
@@ -27,14 +24,14 @@ export function frame(type: number, flags: number, streamId: number, payload: Ui
   return Buffer.concat([head, body]);
 }
 
-/** Returns a 32-bit number as a payload. */
+/** Encodes a 32-bit number as a payload. */
 export function number32(value: number): Buffer {
   const bytes = Buffer.alloc(4);
   bytes.writeUInt32BE(value);
   return bytes;
 }
 
-/** Returns the payload of SETTINGS. `values` has ids and values in turn. */
+/** Encodes a SETTINGS payload. `values` alternates IDs and values. */
 export function settingsPayload(...values: number[]): Buffer {
   const bytes = Buffer.alloc((values.length / 2) * 6);
   for (let i = 0; i < values.length; i += 2) {
@@ -44,19 +41,16 @@ export function settingsPayload(...values: number[]): Buffer {
   return bytes;
 }
 
-/** Returns a gRPC message with its prefix. */
+/** Encodes a length-prefixed gRPC message. */
 export function grpcMessage(bytes: Uint8Array, flag = 0): Buffer {
   return Buffer.concat([Buffer.from([flag]), number32(bytes.length), bytes]);
 }
 
-/**
- * Encodes the header blocks of one connection. They must be sent in the order in which they are
- * made.
- */
+/** Encodes one connection's header blocks, which must be sent in the order they are created. */
 export class HeaderBlocks {
   readonly encoder: HpackEncoder = new HpackEncoder();
 
-  /** Returns a header block. `fields` has names and values in turn. */
+  /** Encodes a header block. `fields` alternates names and values. */
   block(...fields: string[]): Buffer {
     const target = Buffer.alloc(fields.join("").length * 4 + 64);
     const at = this.encoder.begin(target, 0);
@@ -87,7 +81,7 @@ export class HeaderBlocks {
 export class RawPeer extends HeaderBlocks {
   readonly socket: Socket;
   readonly decoder: HpackDecoder = new HpackDecoder({ tableBytesMax: 4096, listBytesMax: 1 << 20 });
-  /** The frames that were read and not taken yet. */
+  /** Frames that have been received but not yet consumed. */
   readonly frames: RawFrame[] = [];
   isClosed = false;
   #held: Buffer = Buffer.alloc(0);
@@ -104,10 +98,7 @@ export class RawPeer extends HeaderBlocks {
     });
   }
 
-  /**
-   * Connects. With `greet`, it sends the preface and empty SETTINGS, and acknowledges those of the
-   * server.
-   */
+  /** Connects. With `greet`, sends the preface and empty SETTINGS, and acknowledges the server's SETTINGS. */
   static async connect(port: number, greet = true): Promise<RawPeer> {
     const socket = connect({ port, host: "127.0.0.1", noDelay: true });
     const peer = new RawPeer(socket);
@@ -120,7 +111,7 @@ export class RawPeer extends HeaderBlocks {
       await peer.next((found) => found.type === FrameType.settings && found.flags === 0);
       peer.send(frame(FrameType.settings, 1, 0));
       await peer.next((found) => found.type === FrameType.settings && found.flags === 1);
-      // A GOAWAY that has already arrived is kept, because some tests wait for it.
+      // Keep any GOAWAY that has already arrived, because some tests wait for it.
       peer.frames.splice(0, peer.frames.length, ...peer.frames.filter((found) => found.type === FrameType.goaway));
     }
     return peer;
@@ -131,8 +122,8 @@ export class RawPeer extends HeaderBlocks {
   }
 
   /**
-   * Returns the next frame for which `test` returns true, and removes the frames before it.
-   * Returns undefined if the connection ends first.
+   * Returns the next frame that matches `test`, discarding earlier ones. Returns undefined if the
+   * connection closes first.
    */
   async next(test: (found: RawFrame) => boolean = () => true): Promise<RawFrame | undefined> {
     for (;;) {
@@ -145,13 +136,13 @@ export class RawPeer extends HeaderBlocks {
     }
   }
 
-  /** Returns the code of the GOAWAY that ends the connection, or "closed" if there was none. */
+  /** Returns the error code of the next GOAWAY, or "closed" if the connection closes without one. */
   async goawayCode(): Promise<number | "closed"> {
     const found = await this.next((candidate) => candidate.type === FrameType.goaway);
     return found === undefined ? "closed" : found.payload.readUInt32BE(4);
   }
 
-  /** Returns the code with which the stream is reset, or undefined if the connection ends. */
+  /** Returns the stream's reset code, or undefined if the connection closes. */
   async resetCode(streamId: number): Promise<number | undefined> {
     const found = await this.next((candidate) => candidate.type === FrameType.rstStream && candidate.streamId === streamId);
     return found?.payload.readUInt32BE(0);
@@ -168,8 +159,8 @@ export class RawPeer extends HeaderBlocks {
   }
 
   /**
-   * Sends a PING and waits for its answer. Everything that was sent before has then been
-   * processed. Returns false if the connection has ended.
+   * Sends a PING and waits for its acknowledgment, which implies that everything sent earlier has
+   * been processed. Returns false if the connection has closed.
    */
   async sync(): Promise<boolean> {
     this.send(frame(FrameType.ping, 0, 0, [9, 9, 9, 9, 9, 9, 9, 9]));

@@ -1,4 +1,4 @@
-/** Servers that do what a test wants, and ports without a server. */
+/** Scriptable servers, and ports with no server. */
 import { createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import type { TestContext } from "node:test";
 import { FrameType } from "../http2/protocol.ts";
@@ -12,8 +12,8 @@ export async function listen(context: TestContext, server: Server): Promise<numb
 }
 
 /**
- * Starts a server that calls `onPeer` for each connection, after the client's preface and the
- * exchange of settings.
+ * Starts a server that calls `onPeer` for each connection, after the client preface and the
+ * SETTINGS exchange.
  */
 export async function startRawServer(
   context: TestContext,
@@ -23,7 +23,7 @@ export async function startRawServer(
   return listen(
     context,
     createServer((socket: Socket) => {
-      // The preface is removed here, so only frames follow.
+      // Strip the preface so that only frames follow.
       socket.once("readable", () => {
         socket.read(24);
         const peer = new RawPeer(socket);
@@ -35,7 +35,7 @@ export async function startRawServer(
   );
 }
 
-/** Returns a port on which nobody listens. */
+/** Returns a port with no listener. */
 export async function deadPort(): Promise<number> {
   const server = createServer();
   await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));

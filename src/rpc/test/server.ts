@@ -1,4 +1,4 @@
-/** A server for tests. It uses a free port and is closed when the test ends. */
+/** A test server that listens on a free port and closes when the test ends. */
 import type { TestContext } from "node:test";
 import { RpcClient, type RpcClientOptions } from "../grpc/client.ts";
 import type { RpcServer } from "../grpc/server.ts";
@@ -6,23 +6,20 @@ import type { Method } from "../grpc/method.ts";
 import { ListeningServer, type ListeningServerOptions } from "./listening-server.ts";
 import { rawMethod } from "./methods.ts";
 
-/** Returns the request. */
+/** Echoes the request. */
 export const Echo: Method<Uint8Array, Uint8Array, "unary"> = rawMethod("Echo", "unary");
-/** Never answers. */
+/** Never responds. */
 export const Hang: Method<Uint8Array, Uint8Array, "unary"> = rawMethod("Hang", "unary");
-/**
- * Returns many messages of the request's length. Their number is in the first four bytes of the
- * request.
- */
+/** Streams messages of the request's length. The request's first four bytes give their count. */
 export const Flood: Method<Uint8Array, Uint8Array, "serverStream"> = rawMethod("Flood", "serverStream");
-/** Returns the sum of the lengths of all messages, after the last one. */
+/** Returns the total length of all messages, after the last one. */
 export const Count: Method<Uint8Array, Uint8Array, "bidi"> = rawMethod("Count", "bidi");
-/** Returns each message. */
+/** Echoes each message. */
 export const Chat: Method<Uint8Array, Uint8Array, "bidi"> = rawMethod("Chat", "bidi");
-/** Reads nothing and never answers. */
+/** Never reads or responds. */
 export const Ignore: Method<Uint8Array, Uint8Array, "bidi"> = rawMethod("Ignore", "bidi");
 
-/** Records what the handlers have noticed. */
+/** What the handlers have observed. */
 export interface Seen {
   cancelled: number;
   failures: unknown[];
@@ -66,7 +63,7 @@ export async function startServer(
   return { server, port, seen };
 }
 
-/** Makes a client for this port, which is closed when the test ends. */
+/** Creates a client for the port and closes it when the test ends. */
 export function startClient(context: TestContext, port: number, options: Partial<RpcClientOptions> = {}): RpcClient {
   const client = new RpcClient({ endpoints: [`127.0.0.1:${port}`], ...options });
   context.after(() => client.close());

@@ -1,13 +1,13 @@
-/** A socket in memory, for tests in which the moment matters at which the other side reads. */
+/** An in-memory socket, for tests in which the timing of the peer's reads matters. */
 import { Duplex } from "node:stream";
 
-/** A connection whose other side takes one write at a time, when the test tells it to. */
+/** A connection whose peer accepts one write at a time, on the test's command. */
 export class SlowSocket extends Duplex {
-  /** The bytes that the other side has read. */
+  /** The bytes that the peer has read. */
   taken: Buffer = Buffer.alloc(0);
   #take: (() => void) | undefined;
 
-  /** Takes the waiting write. Returns false if there is none. */
+  /** Accepts the pending write. Returns false if there is none. */
   takeWrite(): boolean {
     const take = this.#take;
     this.#take = undefined;

@@ -1,7 +1,7 @@
-/** Other ways to read the responses of a stream than a loop. */
+/** Alternatives to a loop for reading a response stream. */
 import assert from "node:assert/strict";
 
-/** Calls `onMessage` for each response, and then `onEnd`, with the error if the call has failed. */
+/** Calls `onMessage` for each response, then `onEnd` with the error, if any. */
 export function listenTo<Response>(
   call: AsyncIterable<Response>,
   { onMessage, onEnd }: { readonly onMessage: (response: Response) => void; readonly onEnd?: (error: unknown) => void },

@@ -1,30 +1,33 @@
-/** The table of `npm run bench:etcd`, and the turns in which its figures are measured. */
+/** The results table of `npm run bench:etcd`, and the interleaving of its measurements. */
 import { readFileSync } from "node:fs";
 import type { Side } from "./etcd-peer.ts";
 
-/** The figure of each round for each side that was measured. */
+/** Per-round results for each side that was measured. */
 export type Rounds = Partial<Record<Side["name"], number[]>>;
 
-/** A heading names a row of the table, and says what its figure must reach. */
+/** The name of a table row and its performance goal. */
 export interface Heading {
   readonly name: string;
-  /** The side by whose figure that of this build is divided. Without it, the figure is judged. */
+  /**
+   * The baseline by which this build's result is divided. If absent, the goal applies to the
+   * absolute result.
+   */
   readonly against?: "etcd" | "before";
   readonly most?: number;
   readonly least?: number;
 }
 
-/** Every part of the benchmark gets this object. */
+/** Context passed to every part of the benchmark. */
 export interface Comparison {
   readonly sides: readonly Side[];
   readonly directory: string;
   readonly quick: boolean;
-  /** Tells whether the row with this short name was asked for. */
+  /** Returns whether the row with this short name was requested. */
   wants(row: string): boolean;
   report(heading: Heading, rounds: Rounds): void;
 }
 
-/** Measures each side in each round. Another side begins in each round. */
+/** Measures every side in each round, rotating which side goes first. */
 export async function inTurns<Each extends { readonly side: Side }>(
   all: readonly Each[],
   count: number,
@@ -49,8 +52,8 @@ export function figure(value: number): string {
 }
 
 /**
- * Returns a function that tells which share of the processors' time the host of a virtual machine
- * has given to others since its last call. Above a few percent, a waking of a thread takes milliseconds.
+ * Returns a function that reports the fraction of CPU time stolen by the hypervisor since its last
+ * call. Above a few percent, a thread wakeup takes milliseconds.
  */
 export function stolenShare(): () => number {
   const read = (): readonly number[] => readFileSync("/proc/stat", "latin1").split(/\s+/, 9).slice(1).map(Number);
@@ -66,7 +69,7 @@ export function stolenShare(): () => number {
 export const TABLE_HEAD =
   "| | etcd | before | this | judged: before | judged: this (range) | goal | stolen |\n| --- | --- | --- | --- | --- | --- | --- | --- |";
 
-/** Returns a row of a table in Markdown. A ratio is the median of the ratios of the rounds. */
+/** Formats a Markdown table row. A ratio is the median of the per-round ratios. */
 export function rowOf({ name, against, most, least }: Heading, rounds: Rounds, stolen: number): string {
   const judged = (side: Side["name"]): readonly number[] =>
     (rounds[side] ?? []).map((value, round) =>

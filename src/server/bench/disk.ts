@@ -1,13 +1,13 @@
 /**
- * A small ext4 file system in an image file. The image has only what the system has written to the
- * "disk". So a copy of it is what a power cut leaves: what was written without a sync is missing.
- * Only root on Linux can mount it.
+ * A small ext4 file system in an image file. The image holds only what the kernel has written to
+ * the "disk", so a copy of it simulates power loss: unsynced writes are missing. Mounting it
+ * requires root on Linux.
  */
 import { spawnSync } from "node:child_process";
 import { closeSync, fsyncSync, mkdirSync, openSync, readFileSync, renameSync, writeFileSync, writeSync } from "node:fs";
 import path from "node:path";
 
-/** The image is sparse, so it takes only the space of what is in it. */
+/** The image is sparse, so it uses only as much space as its contents. */
 const IMAGE_BYTES = 1 << 30;
 
 function run(command: string, ...args: readonly string[]): void {
@@ -16,7 +16,7 @@ function run(command: string, ...args: readonly string[]): void {
 }
 
 export class Disk {
-  /** Where the file system is mounted. */
+  /** The mount point. */
   readonly directory: string;
   readonly #image: string;
   #isMounted = false;
@@ -40,12 +40,12 @@ export class Disk {
     this.#isMounted = false;
   }
 
-  /** Copies what is on the disk at this moment. Whoever writes to it must be stopped. */
+  /** Copies the current on-disk state. All writers must be stopped. */
   keepWhatIsOnDisk(): void {
     run("cp", "--sparse=always", this.#image, `${this.#image}.kept`);
   }
 
-  /** Puts the copy in the place of the file system. */
+  /** Replaces the file system with the copy. */
   returnToWhatWasKept(): void {
     this.unmount();
     renameSync(`${this.#image}.kept`, this.#image);
@@ -54,8 +54,8 @@ export class Disk {
 }
 
 /**
- * Shows that the cut takes what it must, and no more. It has one file that was synced, and one that
- * was not.
+ * A control with one synced and one unsynced file. Verifies that the simulated power loss discards
+ * exactly what it should.
  */
 export class ControlDisk extends Disk {
   constructor(parent: string) {
@@ -70,13 +70,13 @@ export class ControlDisk extends Disk {
     writeFileSync(path.join(this.directory, "not-synced"), "text");
   }
 
-  /** Throws if the cut was not like a real one. */
+  /** Throws if the simulated power loss did not behave like a real one. */
   check(): void {
     if (this.#read("synced") !== "text") throw new Error("the cut has taken a file that was synced");
     if (this.#read("not-synced") !== "") throw new Error("the cut has left a file that was not synced");
   }
 
-  /** Returns the text of a file. It is empty if the file does not exist. */
+  /** Returns the contents of a file, or "" if it does not exist. */
   #read(name: string): string {
     try {
       return readFileSync(path.join(this.directory, name), "utf8");

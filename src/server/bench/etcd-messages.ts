@@ -1,6 +1,6 @@
 /**
- * The few messages that the benchmark sends. The client takes and returns their bytes, so that the
- * codec of neither side is measured.
+ * The messages that the benchmark sends. The client passes raw bytes, so that neither side's codec
+ * is measured.
  */
 import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
 import { NO_ID } from "../../api/schema/messages.ts";
@@ -27,7 +27,7 @@ export const RANGE_STREAM: Method<Uint8Array, Uint8Array, "serverStream"> = {
 };
 export const STATUS: Method<Uint8Array, Uint8Array, "unary"> = unary("/etcdserverpb.Maintenance/Status");
 
-/** Each response is decoded to the number of its events. */
+/** Each response is decoded to its event count. */
 export const WATCH: Method<Uint8Array, number, "bidi"> = {
   path: "/etcdserverpb.Watch/Watch",
   kind: "bidi",
@@ -49,14 +49,14 @@ export function getRequest(key: string, serializable: boolean): Uint8Array {
   return encodeProto("etcdserverpb.RangeRequest", { key: text(key), serializable });
 }
 
-/** Returns a WatchRequest that creates a watch of one key. */
+/** Returns a WatchRequest that creates a watch on one key. */
 export function watchRequest(key: string): Uint8Array {
   return encodeProto("etcdserverpb.WatchRequest", { create_request: { key: text(key) } });
 }
 
 /**
- * Returns the number of events of a WatchResponse, which are field 11. The events are not decoded,
- * because a million of them come in a second.
+ * Counts the events (field 11) of a WatchResponse without decoding them, because a million arrive
+ * per second.
  */
 function countEvents(bytes: Uint8Array): number {
   let events = 0;
@@ -78,7 +78,7 @@ function countEvents(bytes: Uint8Array): number {
   return events;
 }
 
-/** Tells whether the member that has sent this StatusResponse leads. */
+/** Returns whether this StatusResponse came from the leader. */
 export function isOfLeader(status: Uint8Array): boolean {
   const { header, leader } = decodeProto("etcdserverpb.StatusResponse", status);
   return leader !== NO_ID && leader === header?.member_id;

@@ -1,7 +1,7 @@
 /**
- * Starts a real etcd, or a build of this engine's server, with the same flags. There are one or
- * three members. Each is a process with its data on the disk, and the system chooses its ports.
- * Processor time and memory are read from Linux's /proc.
+ * Starts a real etcd or a d-engine build with the same flags, as one or three members. Each member
+ * is a process with on-disk data and OS-assigned ports. CPU time and memory usage are read from
+ * Linux's /proc.
  */
 import { spawnSync } from "node:child_process";
 import { cpSync, readdirSync, readFileSync } from "node:fs";
@@ -11,14 +11,14 @@ import { RpcClient } from "../../rpc/index.ts";
 import { Servers } from "../test/servers.ts";
 import { isOfLeader, STATUS } from "./etcd-messages.ts";
 
-/** One of the servers that are compared. */
+/** One of the servers being compared. */
 export interface Side {
   readonly name: "etcd" | "before" | "this";
-  /** The program of an etcd, or the main.js of a build. */
+  /** Path of an etcd binary or of a build's main.js. */
   readonly program: string;
 }
 
-/** Returns the side of the built checkout in this directory. */
+/** Returns the side for the built checkout in this directory. */
 export function sideOfBuild(name: Side["name"], checkout: string): Side {
   return { name, program: path.resolve(checkout, "dist/cli/main.js") };
 }
@@ -27,8 +27,8 @@ export const canRun = (program: string, argument = "--version"): boolean =>
   spawnSync(program, [argument], { stdio: "ignore" }).status === 0;
 
 /**
- * Returns the etcd that NEWEST_ETCD names. Without that variable, Go builds etcd 3.7 into
- * `directory`. Without Go, the system's etcd stands in. Returns undefined if there is none.
+ * Returns the etcd specified by NEWEST_ETCD. If that is unset, builds etcd 3.7 into `directory`
+ * with Go, or falls back to the system's etcd without Go. Returns undefined if there is none.
  */
 export function findEtcd(directory: string): Side | undefined {
   // oxlint-disable-next-line node/no-process-env -- the tests name their etcd in the same way
@@ -53,9 +53,9 @@ export function versionOf({ name, program }: Side): string {
 
 export interface PeerStart {
   readonly members: 1 | 3;
-  /** The data lie below this directory. */
+  /** Parent of the data directories. */
   readonly directory: string;
-  /** The member begins with a copy of this data directory. */
+  /** A data directory to copy as the member's initial state. */
   readonly copyOf?: string;
 }
 
@@ -87,7 +87,7 @@ export class Peer {
     }
   }
 
-  /** Starts a cluster, gives it to `run`, and stops it. */
+  /** Starts a cluster, passes it to `run`, and stops it. */
   static async with<T>(side: Side, start: PeerStart, run: (peer: Peer) => Promise<T>): Promise<T> {
     const peer = await Peer.start(side, start);
     try {
@@ -113,7 +113,7 @@ export class Peer {
     throw new Error(`no member of ${this.side.name} leads`);
   }
 
-  /** Gives `run` a connection to the leader. */
+  /** Calls `run` with a connection to the leader. */
   async withClient<T>(run: (client: RpcClient) => Promise<T>): Promise<T> {
     const client = new RpcClient({ endpoints: [`127.0.0.1:${await this.leaderPort()}`] });
     try {
@@ -132,8 +132,8 @@ export class Peer {
   }
 
   /**
-   * Returns the processor time of all threads of all members since their start, in milliseconds.
-   * The time of a whole process is told only in steps of 10 ms. No thread of either server ends.
+   * Returns the total CPU time of all members since startup, in milliseconds. It is summed per
+   * thread because per-process time has only 10 ms resolution. Neither server ever exits a thread.
    */
   cpuMs(): number {
     const files = this.#servers

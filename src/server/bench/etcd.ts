@@ -1,10 +1,10 @@
 /**
- * Compares this build with a real etcd, and with an earlier build if one is named:
+ * Benchmarks this build against a real etcd and, optionally, an earlier build:
  *
  *   npm run bench:etcd -- [--quick] [--against DIRECTORY] [--only ROW[,ROW]] [--json FILE]
  *
- * All servers start with the same flags, and sync the disk before they acknowledge a write. They
- * are measured in turns. The result is a table in Markdown, whose rows are printed as they come.
+ * All servers start with the same flags and sync to disk before acknowledging a write. Their
+ * measurements are interleaved. The result is a Markdown table, printed row by row.
  */
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
@@ -18,7 +18,7 @@ import { canRun, findEtcd, sideOfBuild, versionOf, type Side } from "./etcd-peer
 import { measureFootprint, warmCache } from "./footprint.ts";
 import { measureLoads } from "./loads.ts";
 
-/** The names for --only. `more` has further loads, which --quick leaves out. */
+/** Row names for --only. `more` covers additional workloads, which --quick skips. */
 const ROWS = "put1 put3 embedded paced start restart new memory kubernetes puts gets watchers more".split(" ");
 
 const { values: flags } = parseArgs({
@@ -34,7 +34,7 @@ const root = fileURLToPath(new URL("../../..", import.meta.url));
 const wanted = flags.only?.split(",") ?? ROWS.filter((row) => !quick || row !== "more");
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
-/** The embedded rows use the package as an application does, so their program is in bench/. */
+/** The embedded rows consume the package as an application would, so their program is in bench/. */
 function measureEmbedded({ directory, report }: Comparison): void {
   const args = [path.join(root, "bench/dist/lone-writes.js"), JSON.stringify({ directory, quick, against })];
   const output = execFileSync(process.execPath, args, { encoding: "utf8", stdio: ["ignore", "pipe", "inherit"] });

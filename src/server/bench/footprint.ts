@@ -1,4 +1,4 @@
-/** The rows that each need servers of their own: starts, memory, and Kubernetes' store. */
+/** Benchmarks that each need fresh servers: startup, memory, and the Kubernetes storage workload. */
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { inTurns, type Comparison, type Rounds } from "./comparison.ts";
@@ -6,12 +6,12 @@ import { getRequest, keyVersionOf, PUT, putRequest, RANGE, VALUE } from "./etcd-
 import { Peer, type Side } from "./etcd-peer.ts";
 import { actAsKubernetes } from "./kubernetes.ts";
 
-/** After this time, a first server has written its cache of compiled code. */
+/** Time for the first server to write its compiled-code cache. */
 const CACHED_AFTER_MS = 3_000;
 
 const keyOf = (number: number): string => `key/${String(number).padStart(8, "0")}`;
 
-/** Writes new keys, with this many calls at a time. */
+/** Writes new keys with the given concurrency. */
 function fill(peer: Peer, load: { readonly keys: number; readonly value: Uint8Array; readonly calls: number }): Promise<unknown> {
   return peer.withClient((client) => {
     let next = 0;
@@ -22,14 +22,14 @@ function fill(peer: Peer, load: { readonly keys: number; readonly value: Uint8Ar
   });
 }
 
-/** Returns the processor time up to the first linearizable read. Throws if its answer is wrong. */
+/** Returns the CPU time up to the first linearizable read. Throws if the result is wrong. */
 async function firstAnswerMs(peer: Peer, key: string, version: number): Promise<number> {
   const found = await peer.withClient(async (client) => keyVersionOf(await client.unary(RANGE, getRequest(key, false))));
   if (found !== version) throw new Error(`${peer.side.name} has version ${found} of ${key}`);
   return peer.cpuMs();
 }
 
-/** Starts this build once, as its first user would. No later start finds the cache empty. */
+/** Starts this build once, as its first user would, so that later starts find a warm cache. */
 export async function warmCache({ sides, directory }: Comparison): Promise<void> {
   for (const side of sides)
     if (side.name !== "etcd") await Peer.with(side, { members: 1, directory }, () => sleep(CACHED_AFTER_MS));

@@ -1,28 +1,26 @@
-/**
- * Makes load with h2load, with one prepared gRPC message. Etcd and this engine get the same load.
- */
+/** Generates load with h2load from one pre-encoded gRPC message, identically for etcd and d-engine. */
 import { execFile } from "node:child_process";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 
-/** Before the time that counts, the load runs for this part of it. */
+/** Warm-up time, as a fraction of the measured time. */
 const WARM_UP_SHARE = 1 / 3;
 
 export interface Load {
   readonly port: number;
   /** For example "/etcdserverpb.KV/Put". */
   readonly method: string;
-  /** The message, without the five bytes that gRPC puts before it. */
+  /** The message, without gRPC's five-byte prefix. */
   readonly message: Uint8Array;
   readonly connections: number;
-  /** The number of calls at a time on each connection. */
+  /** Concurrent calls per connection. */
   readonly streams: number;
   readonly seconds: number;
-  /** Calls per second of all connections together. Without it, h2load sends as many as it can. */
+  /** Calls per second across all connections. If absent, h2load sends as fast as it can. */
   readonly offeredPerSecond?: number;
   /**
-   * Leaves out the latencies. For them h2load writes a line to a file for each call, which takes a
-   * third of its time. The server would lose that time on a small machine.
+   * Measures throughput only. To record latency, h2load logs a line per call, which takes a third
+   * of its time. On a small machine, that time comes at the server's expense.
    */
   readonly onlyRate?: boolean;
 }
@@ -36,8 +34,8 @@ export interface LoadAnswer {
 }
 
 /**
- * Rejects if a call failed as HTTP. A call may also have failed only as gRPC, and the caller must
- * check that by looking at the data.
+ * Rejects if a call failed at the HTTP level. gRPC-level failures go unnoticed, so the caller must
+ * detect them by inspecting the data.
  */
 export async function runH2load(directory: string, load: Load): Promise<LoadAnswer> {
   const body = path.join(directory, "body");
@@ -82,7 +80,7 @@ export async function runH2load(directory: string, load: Load): Promise<LoadAnsw
   for (const line of readFileSync(log, "latin1").split("\n")) {
     const [, status, duration] = line.split("\t");
     if (status === "200") durations.push(Number(duration));
-    // Calls that were not answered at the end have no status.
+    // Calls still in flight at the end have no status.
     else if (status === "0") unanswered += 1;
     else if (status !== undefined) throw new Error(`h2load met HTTP status ${status}`);
   }

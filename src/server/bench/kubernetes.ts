@@ -1,8 +1,8 @@
 /**
- * Sends the calls with which Kubernetes' API server creates, lists, updates and deletes objects,
- * while its cache watches them. The requests have the fields of a recording of the package
- * k8s.io/apiserver/pkg/storage/etcd3, v0.37.4. The size of the objects, the length of a page and the
- * number of callers are chosen here.
+ * Replays the calls with which the Kubernetes API server creates, lists, updates and deletes
+ * objects while its cache watches them. The request fields come from a recording of
+ * k8s.io/apiserver/pkg/storage/etcd3, v0.37.4. Object size, page size and concurrency are our own
+ * choices.
  */
 import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
 import { GrpcStatus, RpcError, type RpcClient } from "../../rpc/index.ts";
@@ -10,15 +10,15 @@ import { RANGE, RANGE_STREAM, text, TXN, WATCH } from "./etcd-messages.ts";
 
 const OBJECT = new Uint8Array(2_048).fill(120);
 const CALLERS = 16;
-/** kubectl and the informers ask for pages of this length. */
+/** The page size used by kubectl and informers. */
 const PAGE_OBJECTS = 500;
-/** The target of a comparison that stands for the revision of the last change. */
+/** The compare target for the mod revision. */
 const MOD = 2;
 const PODS = { key: text("/registry/pods/"), range_end: text("/registry/pods0") };
 
 const podKey = (number: number): Uint8Array => text(`/registry/pods/default/pod-${String(number).padStart(5, "0")}`);
 
-/** Resolves when the watch has told all changes. Rejects if an answer is not what it must be. */
+/** Resolves when the watch has delivered all changes. Rejects on an unexpected response. */
 export async function actAsKubernetes(client: RpcClient, objects: number): Promise<void> {
   const { revision } = await list(client, 0);
   const watch = client.stream(WATCH);
@@ -51,7 +51,7 @@ async function revisionOf(client: RpcClient, key: Uint8Array): Promise<number> {
   return decodeProto("etcdserverpb.RangeResponse", answer).kvs[0]?.mod_revision ?? -1;
 }
 
-/** Puts or deletes an object if it was last changed at this revision. 0 stands for a new object. */
+/** Puts or deletes an object if its mod revision equals `revision`. 0 means a new object. */
 async function change(
   client: RpcClient,
   { key, revision, value }: { readonly key: Uint8Array; readonly revision: number; readonly value: Uint8Array | undefined },
@@ -65,7 +65,7 @@ async function change(
     throw new Error("a change has failed");
 }
 
-/** Reads all objects in pages, each as of the revision of the first. A limit of 0 means none. */
+/** Lists all objects in pages, all at the revision of the first page. A limit of 0 means no limit. */
 async function list(client: RpcClient, limit: number): Promise<{ readonly listed: number; readonly revision: number }> {
   let { key } = PODS;
   let listed = 0;
@@ -83,7 +83,7 @@ async function list(client: RpcClient, limit: number): Promise<{ readonly listed
 
 type Page = ReturnType<typeof decodeProto<"etcdserverpb.RangeResponse">>;
 
-/** Returns the parts of a page. An etcd before 3.7 has no RangeStream, and is asked by Range. */
+/** Returns the parts of a page. Falls back to Range for etcd before 3.7, which has no RangeStream. */
 async function readPage(client: RpcClient, request: Uint8Array): Promise<readonly (Page | undefined)[]> {
   const parts: (Page | undefined)[] = [];
   try {

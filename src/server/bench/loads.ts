@@ -1,7 +1,7 @@
 /**
- * The rows that are measured on running clusters. h2load sends all sides the same prepared request
- * for one key with 256 bytes. With three members, the leader gets the load. All sides first take
- * puts for a while, so that V8 has compiled their code.
+ * Benchmarks on running clusters. h2load sends every side the same pre-encoded request for one key
+ * with a 256-byte value. With three members, the load goes to the leader. Every side is first
+ * warmed up with puts, so that V8 has compiled the code.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { RpcClient } from "../../rpc/index.ts";
@@ -12,7 +12,7 @@ import { runH2load, type Load, type LoadAnswer } from "./h2load.ts";
 
 const KEY = "bench/key";
 const WATCHERS = 1_000;
-/** The windows of etcd's own client grow to 16 MiB. With small windows, the benchmark would measure its client. */
+/** etcd's own client grows its windows to 16 MiB. With small windows, the client would be the bottleneck. */
 const WIDE_WINDOWS = { streamWindowBytes: 1 << 24, connectionWindowBytes: 1 << 24 };
 
 type Calls = Omit<Load, "port" | "seconds">;
@@ -21,7 +21,7 @@ const PUTS: Calls = { method: PUT.path, message: putRequest(KEY, VALUE), connect
 const LONE_PUTS: Calls = { ...PUTS, connections: 1, streams: 1 };
 const GETS: Calls = { ...PUTS, method: RANGE.path, message: getRequest(KEY, false) };
 
-/** The short names of the rows, by the number of members. */
+/** Short row names, by cluster size. */
 const ROWS = { 1: ["put1", "paced", "gets", "watchers", "more"], 3: ["put3", "puts", "more"] };
 
 export async function measureLoads(comparison: Comparison, members: 1 | 3): Promise<void> {
@@ -80,8 +80,8 @@ const version = (peer: Peer): Promise<number> =>
   peer.withClient(async (client) => keyVersionOf(await client.unary(RANGE, getRequest(KEY, false))));
 
 /**
- * For HTTP, a failed call is also a success. So the key's version must show all puts, and the key
- * must exist before it is read.
+ * A failed gRPC call is still an HTTP success, so check that the key's version reflects all puts
+ * and that the key exists before it is read.
  */
 async function load(directory: string, peer: Peer, calls: Calls, seconds: number): Promise<LoadAnswer> {
   const before = await version(peer);
@@ -92,7 +92,7 @@ async function load(directory: string, peer: Peer, calls: Calls, seconds: number
   return answer;
 }
 
-/** Sends a put every 10 ms. Returns the server's processor time for each, with all its idle work. */
+/** Sends a put every 10 ms. Returns the server's CPU time per put, including its idle work. */
 function pacedPutUs(peer: Peer, seconds: number): Promise<number> {
   return peer.withClient(async (client) => {
     await client.unary(PUT, PUTS.message);
@@ -107,8 +107,8 @@ function pacedPutUs(peer: Peer, seconds: number): Promise<number> {
 }
 
 /**
- * Measures how many events 1,000 watchers of one key get in a second. 10 writers write the key as
- * fast as they get answers. They begin a third of the time earlier.
+ * Measures the events per second delivered to 1,000 watchers of one key, which 10 closed-loop
+ * writers update. The writers warm up for a third of the measured time.
  */
 async function watchEvents(peer: Peer, seconds: number): Promise<number> {
   const port = await peer.leaderPort();
@@ -141,7 +141,7 @@ async function watchEvents(peer: Peer, seconds: number): Promise<number> {
     await Promise.all(writers);
     return perSecond;
   } finally {
-    // Closing the clients ends the calls of the watches with an error.
+    // Closing the clients fails the watch calls.
     await Promise.all(clients.map((client) => client.close()));
   }
 }

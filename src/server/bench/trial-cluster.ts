@@ -1,7 +1,4 @@
-/**
- * A cluster of three members as processes. They are written to and read from through d-engine's own
- * protocol.
- */
+/** A cluster of three member processes, read and written through d-engine's own protocol. */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Program } from "../../cli/test/processes.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
@@ -10,12 +7,12 @@ import { bytes, text, WireClient, type Ending } from "../test/wire.ts";
 const MEMBERS = 3;
 const CLIENTS = "d_engine.client.RaftClientService";
 const LINEARIZABLE = 1;
-/** How long a cluster may need to find a leader, or to acknowledge a write. */
+/** Timeout for electing a leader or acknowledging a write. */
 const PATIENCE_MS = 120_000;
 
 /**
- * Returns a function for each directory. It starts a member that has its data there. The first
- * addresses are for clients, one for each member. The others are free for what the members need.
+ * Returns one function per directory, which starts a member with its data there. The first
+ * addresses are client addresses, one per member. The rest are free for the members to use.
  */
 export type TrialProduct = (
   context: Ending,
@@ -52,14 +49,14 @@ export class TrialMember {
     await this.#program?.ended;
   }
 
-  /** Returns the address of the member that leads, as this member knows it. */
+  /** Returns the leader's address according to this member. */
   async leaderAddress(): Promise<string | undefined> {
     const service = "d_engine.server.cluster.ClusterManagementService";
     const { nodes, current_leader_id } = await this.#client.call(service, "GetClusterMetadata", {}, { timeoutMs: 1_000 });
     return nodes.find(({ id }) => id === current_leader_id)?.address;
   }
 
-  /** Tells whether the write was acknowledged. */
+  /** Returns whether the write was acknowledged. */
   async put(key: string, value: string): Promise<boolean> {
     const command = { insert: { key: bytes(key), value: bytes(value) } };
     try {
@@ -71,8 +68,8 @@ export class TrialMember {
   }
 
   /**
-   * Reads a key with a linearizable read. Returns "" if the key does not exist, and nothing if
-   * there was no answer.
+   * Performs a linearizable read. Returns "" if the key does not exist, or undefined if there was
+   * no response.
    */
   async get(key: string): Promise<string | undefined> {
     const request = { client_id: 1, keys: [bytes(key)], consistency_policy: LINEARIZABLE } as const;
@@ -95,7 +92,7 @@ export class TrialCluster {
     this.members = members;
   }
 
-  /** Each member has its data in one of the directories. */
+  /** Starts one member per data directory. */
   static async start(context: Ending, product: TrialProduct, directories: readonly string[]): Promise<TrialCluster> {
     const ports = await freePorts(MEMBERS * 2);
     const addresses = ports.map((port) => `127.0.0.1:${port}`);
@@ -113,7 +110,7 @@ export class TrialCluster {
     await Promise.all(this.members.map((member) => member.kill()));
   }
 
-  /** Waits until all members but `paused` name the same leader, and until it is not `paused`. */
+  /** Waits until all members except `paused` agree on a leader other than `paused`. */
   async leader(paused?: TrialMember): Promise<TrialMember> {
     const asked = this.members.filter((member) => member !== paused);
     return patiently("the members have no leader", async () => {
@@ -122,7 +119,7 @@ export class TrialCluster {
     });
   }
 
-  /** Writes through the leader, which is not `paused`, until the write is acknowledged. */
+  /** Retries a write on a leader other than `paused` until it is acknowledged. */
   async put(key: string, value: string, paused?: TrialMember): Promise<void> {
     await patiently("no write is acknowledged", async () => {
       if (this.#writer === undefined || this.#writer === paused) this.#writer = await this.leader(paused);
@@ -133,7 +130,7 @@ export class TrialCluster {
   }
 }
 
-/** Tries until there is a result. */
+/** Retries until there is a result. */
 export async function patiently<T>(failure: string, attempt: () => Promise<T | undefined>): Promise<T> {
   const deadline = performance.now() + PATIENCE_MS;
   while (performance.now() < deadline) {

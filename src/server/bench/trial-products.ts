@@ -1,4 +1,4 @@
-/** Starts members of this engine's server, or of d-engine (Rust), with their default settings. */
+/** Starts members of our server or of d-engine (Rust), with default settings. */
 import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
@@ -6,7 +6,7 @@ import { fileURLToPath } from "node:url";
 import { Program } from "../../cli/test/processes.ts";
 import type { TrialProduct } from "./trial-cluster.ts";
 
-/** This engine's server. */
+/** Our server. */
 export const ours: TrialProduct = (context, addresses, directories) => {
   const peers = addresses.slice(directories.length).map((address) => `http://${address}`);
   const cluster = peers.map((peer, i) => `n${i + 1}=${peer}`).join(",");
@@ -20,8 +20,8 @@ export const ours: TrialProduct = (context, addresses, directories) => {
 };
 
 /**
- * Compiles a server of d-engine (Rust). Returns nothing if that is not possible here. The
- * configuration of a member has only the list of the members, and directories of its own.
+ * Compiles a d-engine (Rust) server, or returns undefined if that is not possible here. Each member
+ * is configured with only the member list and its own directories.
  */
 export function compileRust(): TrialProduct | undefined {
   const crate = fileURLToPath(new URL("../../../src/server/bench/rust/", import.meta.url));

@@ -1,13 +1,13 @@
 /**
- * Tries what becomes of acknowledged writes if all members lose power, and what a leader answers
- * that was paused and replaced: `npm run trials`. It tries this engine's server first, and then
- * d-engine (Rust) in the same way. Cargo compiles the latter, which takes some minutes the first
- * time. Only root on Linux can run this, because it mounts file systems.
+ * Tests whether acknowledged writes survive power loss on all members, and whether a paused and
+ * replaced leader serves stale reads: `npm run trials`. Runs against our server first, then against
+ * d-engine (Rust), which Cargo takes a few minutes to compile the first time. Requires root on
+ * Linux, because it mounts file systems.
  *
- *     --only ours|rust   tries only one of them
- *     --writes N         the writes before the power cut. Default: 2000
- *     --wait SECONDS     the time from the last acknowledgement to the power cut. Default: 0
- *     --pauses N         how many leaders are paused, one after another. Default: 20
+ *     --only ours|rust   test only one of them
+ *     --writes N         writes before the power loss. Default: 2000
+ *     --wait SECONDS     delay from the last acknowledgment to the power loss. Default: 0
+ *     --pauses N         number of leaders to pause in succession. Default: 20
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import os from "node:os";
@@ -28,18 +28,18 @@ const { values: flags } = parseArgs({
 });
 const WRITES = Number(flags.writes);
 const PAUSES = Number(flags.pauses);
-/** The time from the last acknowledgement to the cut. */
+/** Delay between the last acknowledgment and the power loss. */
 const WAIT_MS = Number(flags.wait) * 1_000;
 const WRITERS = 20;
 const NAMES = ["n1", "n2", "n3"];
-/** The reads that wait for the paused leader when it goes on, and how long others follow them. */
+/** The number of reads pending when the paused leader resumes, and how long reading continues afterward. */
 const WAITING_READS = 20;
 const READING_MS = 1_000;
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 const figure = (value: number): string => value.toLocaleString("en-US");
 
-/** Runs one trial in a directory of its own. Ends its processes and removes its data. */
+/** Runs one trial in its own directory, then stops its processes and removes its data. */
 async function withCluster(
   product: TrialProduct,
   run: (cluster: TrialCluster, disks: readonly Disk[], parent: string) => Promise<void>,
@@ -59,7 +59,7 @@ async function withCluster(
   }
 }
 
-/** Calls `work` with each number below `count`. Several calls are under way at a time. */
+/** Calls `work` concurrently for each number below `count`. */
 async function forEach(count: number, work: (i: number) => Promise<void>): Promise<void> {
   let next = 0;
   const worker = async (): Promise<void> => {
@@ -68,9 +68,7 @@ async function forEach(count: number, work: (i: number) => Promise<void>): Promi
   await Promise.all(Array.from({ length: WRITERS }, worker));
 }
 
-/**
- * Ends all members at once after the last acknowledgement, and counts the writes that are there.
- */
+/** Kills all members simultaneously after the last acknowledgment, and counts the surviving writes. */
 async function endAll(product: TrialProduct, how: "power cut" | "kill -9"): Promise<void> {
   await withCluster(product, async (cluster, disks, parent) => {
     await cluster.put("first", "value");
@@ -103,8 +101,8 @@ async function endAll(product: TrialProduct, how: "power cut" | "kill -9"): Prom
 }
 
 /**
- * Pauses the leader, writes a new value through its successor, and lets it go on. All reads begin
- * after the new value was acknowledged, so none may return the old one.
+ * Pauses the leader, writes a new value through its successor, and resumes it. All reads start
+ * after the new value is acknowledged, so none may return the old one.
  */
 async function pauseLeaders(product: TrialProduct): Promise<void> {
   await withCluster(product, async (cluster) => {
@@ -114,7 +112,7 @@ async function pauseLeaders(product: TrialProduct): Promise<void> {
       const [old, fresh, oldBefore] = [`${trial}, old`, `${trial}, new`, answers.old];
       await cluster.put("key", old);
       const paused = await cluster.leader();
-      // The connection is there before the pause.
+      // Establish the connection before the pause.
       await paused.get("key");
       paused.pause();
       await cluster.put("key", fresh, paused);

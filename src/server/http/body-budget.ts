@@ -1,24 +1,24 @@
 /**
- * Bounds the memory of one front end for bodies of HTTP/1.1. node:http has no such bound, and a
- * client may never send the last byte of a body. The first bytes of each body have memory of their
- * own. So an attacker who sends large bodies slowly does not keep out small ones.
+ * Limits the memory that one server thread uses for HTTP/1.1 request bodies. node:http has no such
+ * limit, and a client may never send the last byte. The first bytes of each body have a separate
+ * budget, so an attacker who sends large bodies slowly cannot starve small ones.
  */
 
-/** This many first bytes of a body are its beginning. */
+/** Size of a body's prefix, which is budgeted separately. */
 const BEGINNING_BYTES = 16_384;
 
-/** Counts the bytes of bodies that have arrived and are not answered yet. */
+/** Accounts for the bodies of requests that have not been responded to yet. */
 export class BodyBudget {
-  /** The size of the largest body. */
+  /** Maximum size of one body. */
   readonly bodyBytesMax: number;
   readonly #bytesMax: number;
-  /** The bytes of all beginnings, and of the rest of all bodies. */
+  /** Total bytes in all prefixes, and in the remainders of all bodies. */
   #beginnings = 0;
   #rest = 0;
 
   /**
-   * `bytesMax` bounds the beginnings of all bodies, and separately the rest of all bodies. It is
-   * raised to `bodyBytesMax` if it is smaller.
+   * `bytesMax` applies separately to all prefixes and to all remainders. It is raised to at least
+   * `bodyBytesMax`.
    */
   constructor(bodyBytesMax: number, bytesMax: number) {
     this.bodyBytesMax = bodyBytesMax;
@@ -26,8 +26,8 @@ export class BodyBudget {
   }
 
   /**
-   * Reserves memory for a body that grows from `before` to `after` bytes. Returns false, and
-   * reserves nothing, if there is not enough.
+   * Reserves memory for a body that grows from `before` to `after` bytes. Returns false, reserving
+   * nothing, if the budget is exhausted.
    */
   grow(before: number, after: number): boolean {
     const beginnings = this.#beginnings + beginningOf(after) - beginningOf(before);
@@ -38,7 +38,7 @@ export class BodyBudget {
     return true;
   }
 
-  /** Releases the memory of a body of this many bytes. */
+  /** Releases the reservation for a body of this size. */
   giveBack(bytes: number): void {
     this.#beginnings -= beginningOf(bytes);
     this.#rest -= restOf(bytes);

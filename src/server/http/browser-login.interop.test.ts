@@ -12,7 +12,10 @@ import { test, type TestContext } from "node:test";
 import { startWithUsers, tokenOf } from "../test/http-users.ts";
 import { isInstalled } from "../test/wire.ts";
 
-/** Starts Chromium. The result opens a page, and resolves with what the body of a function returns there. */
+/**
+ * Starts Chromium. The returned function opens a page, evaluates a function body in it, and
+ * resolves with the result.
+ */
 function openBrowser(context: TestContext): (url: string, body: string) => Promise<unknown> {
   const profile = mkdtempSync(path.join(tmpdir(), "d-engine-browser-"));
   const flags = ["--headless", "--no-sandbox", "--disable-gpu", "--no-proxy-server", "--remote-debugging-pipe"];
@@ -50,11 +53,12 @@ function openBrowser(context: TestContext): (url: string, body: string) => Promi
 const skip = isInstalled("chromium") ? false : "there is no Chromium on this machine";
 
 test(
-  "A browser logs in with a cookie that neither scripts nor other origins can use",
+  "a browser authenticates with a cookie that neither scripts nor other origins can use",
   { skip, timeout: 120_000 },
   async (context) => {
     const { address, engine } = await startWithUsers(context, { http: { allowedOrigins: ["*"] } });
-    // Another port of the same host is the same site. So the browser sends the cookie for its pages.
+    // Another port on the same host is the same site, so the browser sends the cookie from its
+    // pages.
     const neighbour = createServer((_request, response) => response.end("a page")).listen(0, "127.0.0.1");
     context.after(() => neighbour.close().closeAllConnections());
     await once(neighbour, "listening");

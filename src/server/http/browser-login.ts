@@ -1,6 +1,6 @@
 /**
- * POST /login and POST /logout, for browsers. A login puts its token into a cookie that scripts cannot
- * read. The browser then shows it with each request, event stream and WebSocket of this origin.
+ * POST /login and POST /logout, for browsers. Logging in stores the token in an HttpOnly cookie,
+ * which the browser then sends with every same-origin request, event stream and WebSocket.
  */
 import { parseJson } from "../../api/codec/json-codec.ts";
 import type { ServedMethod } from "../../api/index.ts";
@@ -11,10 +11,10 @@ import { cookieOf } from "./credentials.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import { isFromOwnPage } from "./origin-guard.ts";
 
-/** This is enough for the longest name and the longest password, with all characters escaped. */
+/** Fits the longest name and password with every character escaped. */
 const BODY_BYTES_MAX = 4_096;
 
-/** Logs in with etcd's method Authenticate. Rejects with its errors. */
+/** Authenticates with etcd's Authenticate method, and rejects with its errors. */
 export async function logIn(call: HttpCall, context: CallContext, authenticate: ServedMethod): Promise<void> {
   checkOwnPage(call);
   const request = requestOf(call.body);
@@ -28,20 +28,20 @@ export async function logOut(call: HttpCall, context: CallContext, logins: Login
   respond(call, undefined, { revoked: await logins.logOut(context) });
 }
 
-/** A foreign page could otherwise log its visitor out, or in as somebody else. */
+/** Prevents CSRF: a cross-origin page could otherwise log its visitor out, or in as another user. */
 function checkOwnPage(call: HttpCall): void {
   const reason = "only a page of this server's own origin can log in with a cookie";
   if (!isFromOwnPage(call)) throw new EngineError("UNAUTHENTICATED", reason, { reason });
 }
 
-/** No error shows a part of the body, because it has the password. */
+/** Errors never quote the body, because it contains the password. */
 function requestOf(body: Uint8Array): { readonly name: string; readonly password: string } {
   try {
     const text = body.length <= BODY_BYTES_MAX ? Buffer.from(body).toString() : "";
     const { name, password } = parseJson(text) as Readonly<Record<string, unknown>>;
     if (typeof name === "string" && typeof password === "string") return { name, password };
   } catch {
-    // The error below says what is wanted.
+    // The error below describes the expected format.
   }
   throw invalidArgument("body", `it must be {"name": "...", "password": "..."}, in at most ${BODY_BYTES_MAX} bytes`);
 }

@@ -1,10 +1,10 @@
 /**
- * Finds what a client of plain HTTP shows to say who it is: a token, or its certificate.
+ * Extracts the credentials of a plain HTTP client: a token or a client certificate.
  *
- * A browser shows cookies and certificates by itself, also when a foreign page has made the
- * request. So these two count only for requests of this server's own pages, and for clients that
- * are no browsers. `allowedOrigins` does not change that. A page of another origin must send a
- * token. Tokens are never read from URLs, because URLs end up in logs.
+ * Browsers send cookies and certificates automatically, even for requests made by cross-origin
+ * pages. These are therefore honored only for same-origin requests and non-browser clients,
+ * regardless of `allowedOrigins`. A cross-origin page must send a token. Tokens are never read from
+ * URLs, because URLs end up in logs.
  */
 import type { CallContext, CallPeer } from "../../rpc/index.ts";
 import type { HttpCall } from "./http-call.ts";
@@ -12,7 +12,7 @@ import { isFromOwnPage } from "./origin-guard.ts";
 
 type Head = Pick<HttpCall, "host" | "isSecure" | "header" | "peer">;
 
-/** The headers and the peer of a request, as a call of gRPC would have them. */
+/** Presents a request's headers and peer like those of a gRPC call. */
 export class HttpCredentials implements Pick<CallContext, "header" | "peer"> {
   readonly #head: Head;
 
@@ -21,8 +21,8 @@ export class HttpCredentials implements Pick<CallContext, "header" | "peer"> {
   }
 
   /**
-   * Returns a header of gRPC. Etcd's gateway makes one of each HTTP header that begins with
-   * "Grpc-Metadata-". "authorization" has further sources, of which the first counts.
+   * Returns a gRPC metadata value. As in etcd's gateway, metadata comes from HTTP headers prefixed
+   * with "Grpc-Metadata-". "authorization" has additional sources, and the first one present wins.
    */
   header(name: string): string | undefined {
     const head = this.#head;
@@ -37,29 +37,29 @@ export class HttpCredentials implements Pick<CallContext, "header" | "peer"> {
 }
 
 /**
- * Returns a bad token if a foreign page has made the browser show its certificate. A token counts
- * before a certificate, so the request is refused.
+ * Returns an invalid token if a cross-origin page caused the browser to present its certificate.
+ * Tokens take precedence over certificates, so the request is rejected.
  */
 function foreignCertificateOf(head: Head): string | undefined {
   return head.peer.certificate === undefined || isFromOwnPage(head) ? undefined : "";
 }
 
-/** Reads the token of `new WebSocket(url, ["Bearer", token])`. Browsers allow no other header. */
+/** Reads the token from `new WebSocket(url, ["Bearer", token])`. Browsers allow no other header. */
 function protocolTokenOf(head: Head): string | undefined {
   return /(?:^|,)\s*Bearer\s*,\s*([^\s,]+)/.exec(head.header("sec-websocket-protocol") ?? "")?.[1];
 }
 
 /**
- * Returns the name of the cookie. Browsers take a cookie that begins with "__Host-" only from this
- * very host over TLS. So a neighbour in the same domain cannot plant one.
+ * Returns the cookie's name. Browsers accept a "__Host-" cookie only from that exact host over TLS,
+ * so a sibling in the same domain cannot plant one.
  */
 function cookieNameOf({ isSecure }: Pick<Head, "isSecure">): string {
   return isSecure ? "__Host-d-engine-token" : "d-engine-token";
 }
 
-/** Returns the header Set-Cookie that keeps a token until the browser is closed, or removes it. */
+/** Returns the Set-Cookie header that stores a token for the browser session, or removes it. */
 export function cookieOf(head: Head, token: string | undefined): string {
-  // Behind a proxy that ends TLS, only the origin tells that the browser uses it.
+  // Behind a TLS-terminating proxy, only the origin reveals that the browser uses TLS.
   const isSecure = head.isSecure || head.header("origin")?.startsWith("https:") === true;
   const attributes = ["Path=/", "HttpOnly", "SameSite=Strict", ...(isSecure ? ["Secure"] : [])];
   return [`${cookieNameOf(head)}=${token ?? ""}`, ...attributes, ...(token === undefined ? ["Max-Age=0"] : [])].join("; ");

@@ -1,7 +1,4 @@
-/**
- * A call of the gateway, as the handlers see it. Its requests come as JSON, and its responses leave
- * as JSON.
- */
+/** Adapts a gateway call, with JSON requests and responses, to the interface that handlers expect. */
 import { MalformedMessage } from "../../api/codec/malformed-message.ts";
 import { decodeProto } from "../../api/codec/message-codec.ts";
 import { messageToJson } from "../../api/codec/json-codec.ts";
@@ -20,14 +17,14 @@ import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { HttpCredentials } from "./credentials.ts";
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 
-/** Why a call ends early. */
+/** Reasons for ending a call early. */
 const DEADLINE = { code: GrpcStatus.DEADLINE_EXCEEDED, message: "context deadline exceeded" };
 const HALF_CLOSED = {
   code: GrpcStatus.CANCELLED,
   message: "the client has closed its sending side, and this call could wait for ever",
 };
 
-/** A text with this many characters is long. */
+/** Length in characters from which a string counts as large. */
 const LONG_TEXT = 65_536;
 
 /** The HTTP status for each gRPC status. */
@@ -50,7 +47,7 @@ const HTTP_STATUS: Readonly<Record<number, number>> = {
   [GrpcStatus.UNAUTHENTICATED]: 401,
 };
 
-/** The methods that may wait for other clients without an end. */
+/** Methods that may block on other clients indefinitely. */
 const ENDLESS: ReadonlySet<string> = new Set(["/v3/watch", "/v3/lock/lock", "/v3/election/campaign", "/v3/election/observe"]);
 
 /** Returns the HTTP status of an error. */
@@ -67,12 +64,12 @@ function timeoutOf(call: HttpCall): number {
   return timeoutMs;
 }
 
-/** A call of the gateway, as the handlers see it. */
+/** A gateway call, as seen by handlers. */
 export class GatewayCall implements AsyncIterable<unknown> {
   readonly isTranslated = true;
-  /** Called with the size of requests that have waited, when the handler takes them. */
+  /** Called with the size of queued requests when the handler consumes them. */
   onTaken: ((bytes: number) => void) | undefined;
-  /** The requests that the handler has not taken yet. */
+  /** Requests that the handler has not consumed yet. */
   readonly inbox: MessageQueue<unknown> = new MessageQueue(
     (_windowBytes, bytes) => this.onTaken?.(bytes),
     () => {},
@@ -107,7 +104,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
     return this.#call.body.length;
   }
 
-  /** Ends the call although the client may still read the answer. */
+  /** Aborts the call while the client can still read the response. */
   #giveUp({ code, message }: { readonly code: number; readonly message: string }): void {
     if (this.#isEnded) return;
     const reason = new RpcError(code, message);
@@ -121,16 +118,16 @@ export class GatewayCall implements AsyncIterable<unknown> {
       try {
         callback(reason);
       } catch {
-        // The other callbacks must still be called.
+        // The remaining callbacks must still run.
       }
     }
   }
 
-  /** Must be called when nothing more is sent. */
+  /** Must be called once nothing more will be sent. */
   #finish(): void {
     this.#isEnded = true;
     clearTimeout(this.#timer);
-    // A handler must not wait for further requests, and none may pile up.
+    // Unblock a handler that is waiting for requests, and keep new ones from accumulating.
     if (this.#method.kind === "bidi") this.inbox.end(new RpcError(GrpcStatus.CANCELLED, "the call has ended"));
   }
 
@@ -142,10 +139,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
     return this.#credentials.peer;
   }
 
-  /**
-   * Waits for the response of a method that has a single one. Rejects if the call is cancelled
-   * first.
-   */
+  /** Waits for a unary response. Rejects if the call is canceled first. */
   async response<T>(given: T | Promise<T>): Promise<T> {
     try {
       return await new Promise<T>((resolve, reject) => {
@@ -177,10 +171,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
     if (!this.#isEnded) this.#begin();
   }
 
-  /**
-   * Ends the call if the answer cannot be written as JSON, for example because its text is too
-   * long.
-   */
+  /** Fails the call if the response cannot be serialized as JSON, for example because it is too large. */
   send(answer: ServiceAnswer<MessageName>): boolean {
     try {
       return this.#line({ result: jsonOf(this.#method.response, answer) });
@@ -207,7 +198,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
     this.#begin();
     const text = JSON.stringify(json);
     if (text.length < LONG_TEXT) return this.#call.write(`${text}\n`);
-    // A long text and its newline are not joined, because that would copy the text.
+    // Write the newline separately, because concatenating would copy the large string.
     this.#call.write(text);
     return this.#call.write("\n");
   }
@@ -238,8 +229,8 @@ export class GatewayCall implements AsyncIterable<unknown> {
     const failure = asRpcError(error);
     if (!this.#hasBegun) {
       this.#finish();
-      // As in etcd, the error of a stream is nested even if it is the only line, unless the request
-      // cannot be read.
+      // As in etcd, a stream's error is nested even if it is the only line, unless the request is
+      // malformed.
       const body = error instanceof MalformedMessage ? errorJson(failure) : `{"error":${errorJson(failure)}}`;
       this.#call.respond(httpStatusOf(failure.code), JSON_TYPE, body);
       return;
@@ -257,10 +248,10 @@ export class GatewayCall implements AsyncIterable<unknown> {
   }
 }
 
-/** Releases what a message holds until its pieces have been read. */
+/** Releases the resources that a message holds until its pieces are read. */
 function discard({ pieces }: LongMessage): void {
   const reading = pieces[Symbol.asyncIterator]();
-  // A generator that has not begun does not run its `finally`. So it must begin first.
+  // Start the generator first, because an unstarted one does not run its `finally`.
   reading
     .next()
     .then(() => reading.return?.())
@@ -268,9 +259,9 @@ function discard({ pieces }: LongMessage): void {
 }
 
 /**
- * Writes the JSON of a message that comes in pieces. Each piece has whole fields, and the last
- * field of one piece may continue in the next. Rejects if a piece fails, or if `signal` is aborted
- * because nobody waits for the answer.
+ * Streams a chunked message as JSON. Each piece contains whole fields, and the last field of one
+ * piece may continue in the next. Rejects if a piece fails, or if `signal` is aborted because the
+ * client is no longer waiting.
  */
 export async function writeLong(call: HttpCall, name: MessageName, message: LongMessage, signal: AbortSignal): Promise<void> {
   /** The name of the list that may continue in the next piece. */
@@ -293,8 +284,8 @@ export async function writeLong(call: HttpCall, name: MessageName, message: Long
   };
   const pieces = message.pieces[Symbol.asyncIterator]();
   /**
-   * Writes one piece, and returns whether there was one. It is a function of its own so that the
-   * piece is not kept in memory while the client reads.
+   * Writes the next piece and returns whether there was one. A separate function, so that the piece
+   * is not retained while the client reads.
    */
   const writeNext = async (): Promise<boolean> => {
     const piece = await pieces.next();
@@ -318,23 +309,23 @@ function jsonOf(name: MessageName, answer: ServiceAnswer<MessageName>): object {
   return messageToJson(name, decodedAnswer(name, answer)) as object;
 }
 
-/** Returns a response as a message, also if its handler has encoded it. */
+/** Returns a response as a message object, decoding it if the handler encoded it. */
 export function decodedAnswer(name: MessageName, answer: ServiceAnswer<MessageName>): object {
   return answer instanceof Uint8Array ? decodeProto(name, answer) : answer;
 }
 
 /**
- * Gets the errors that no client can have caused, with the path of the call. The client is only told
- * that the call has failed.
+ * Receives internal errors, which no client can have caused, with the call's path. The client
+ * learns only that the call failed.
  */
 export type FaultListener = (error: unknown, path: string) => void;
 
-/** Tells whether the error of a handler is a fault of the server. */
+/** Returns whether a handler's error is an internal server error. */
 export function isFault(error: unknown): boolean {
   return !RpcError.is(error) && !(error instanceof MalformedMessage);
 }
 
-/** Returns the error of a handler as clients are told it. */
+/** Converts a handler's error to the one reported to the client. */
 export function asRpcError(error: unknown): RpcError {
   if (RpcError.is(error)) return error;
   if (error instanceof MalformedMessage) return new RpcError(GrpcStatus.INVALID_ARGUMENT, error.message);
@@ -342,7 +333,7 @@ export function asRpcError(error: unknown): RpcError {
 }
 
 /**
- * Returns the JSON of an error. Clients made for etcd up to 3.5 read its text from `error`, later
+ * Serializes an error as JSON. Clients for etcd 3.5 and earlier read the text from `error`, later
  * ones from `message`.
  */
 export function errorJson({ code, message }: RpcError): string {

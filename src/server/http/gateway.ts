@@ -1,7 +1,7 @@
 /**
- * etcd's JSON gateway. Each method is a POST with a request and a response in JSON. A stream is
- * answered in lines with one object each. Over a WebSocket, each message is a request or a line.
- * The gateway calls the same handlers as gRPC.
+ * etcd's JSON gateway. Each method is a POST with a JSON request and response, and streams respond
+ * with one object per line. Over a WebSocket, each message is one request or one line. The gateway
+ * calls the same handlers as gRPC.
  */
 import { messageFromJson, messageToJsonBytes, parseJson } from "../../api/codec/json-codec.ts";
 import { encodeProto } from "../../api/codec/message-codec.ts";
@@ -24,29 +24,29 @@ import {
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { WebSocketCall } from "./web-socket.ts";
 
-/** One body, or one message of a WebSocket, may have this many requests. */
+/** Maximum number of requests in one body or WebSocket message. */
 const REQUESTS_MAX = 1_000;
 /**
- * A WebSocket is not read while its requests that wait take more than this. They wait, for example,
- * until its token is checked. Each takes some memory besides its text.
+ * Backpressure threshold: a WebSocket is paused while its queued requests exceed this size, for
+ * example while its token is being verified. Each request costs some overhead on top of its text.
  */
 const WAITING_BYTES_HIGH = 32_768;
 const REQUEST_BYTES = 256;
 
-/** Finds the method of a path, and calls it. */
+/** Dispatches requests to methods by path. */
 export class Gateway {
   readonly #methods = new Map<string, ServedMethod>();
   readonly #requestBytesMax: number;
   readonly #onFault: FaultListener;
 
-  /** `requestBytesMax` bounds the size that a request would have over gRPC. */
+  /** `requestBytesMax` limits the size that a request would have over gRPC. */
   constructor(methods: readonly ServedMethod[], requestBytesMax: number, onFault: FaultListener) {
     this.#requestBytesMax = requestBytesMax;
     this.#onFault = onFault;
     for (const method of methods) for (const path of method.paths) this.#methods.set(path, method);
   }
 
-  /** Tells whether there is a method at the path. */
+  /** Returns whether a method is served at the path. */
   has(path: string): boolean {
     return this.#methods.has(canonical(path));
   }
@@ -67,8 +67,8 @@ export class Gateway {
   }
 
   /**
-   * Answers a call over a WebSocket. A method with a stream of requests takes every message. Other
-   * methods take only the first.
+   * Handles a call over a WebSocket. A method with a request stream consumes every message, and
+   * other methods only the first.
    */
   converse(call: WebSocketCall, ticket?: Ticket): void {
     const method = this.#methods.get(canonical(call.path))!;
@@ -134,7 +134,7 @@ export class Gateway {
     }
   }
 
-  /** Runs the handler of a stream. A handler that returns no promise ends the stream itself. */
+  /** Runs a streaming handler. One that does not return a promise must end the stream itself. */
   async #stream(method: ServedMethod, call: HttpCall, handle: (stream: GatewayCall) => unknown): Promise<void> {
     let stream: GatewayCall;
     try {
@@ -153,8 +153,8 @@ export class Gateway {
   }
 
   /**
-   * Reads a request, and checks the size that it would have over gRPC. The JSON is longer. For
-   * example, base64 takes a third more.
+   * Parses a request and checks the size that it would have over gRPC. The JSON is larger: base64,
+   * for example, adds a third.
    */
   #requestOf(method: ServedMethod, text: string): unknown {
     const request = messageFromJson(method.request, parseJson(text, requestFieldsMax(method.request)));
@@ -166,20 +166,20 @@ export class Gateway {
   }
 }
 
-/** Answers with an error and nothing else. */
+/** Responds with only an error. */
 export function rejectGatewayCall(call: HttpCall, error: unknown): void {
   const failure = asRpcError(error);
   call.respond(httpStatusOf(failure.code), JSON_TYPE, errorJson(failure));
 }
 
-/** Returns the present path of a method for a path of an older release. */
+/** Maps a path from an older release to the method's current path. */
 function canonical(path: string): string {
   return path.startsWith("/v3beta/") ? `/v3/${path.slice("/v3beta/".length)}` : path;
 }
 
 /**
- * Writes a long response. If an error occurs before its end, the JSON is cut off, because the
- * status 200 has already been sent.
+ * Streams a large response. An error partway through truncates the JSON, because status 200 has
+ * already been sent.
  */
 async function respondLong(
   method: ServedMethod,
@@ -191,7 +191,7 @@ async function respondLong(
   call.end();
 }
 
-/** Splits a body into its objects, which follow each other. Throws MalformedMessage. */
+/** Splits a body of concatenated JSON objects. Throws MalformedMessage. */
 function objectsIn(text: string): string[] {
   const objects: string[] = [];
   let depth = 0;

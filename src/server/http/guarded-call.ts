@@ -1,17 +1,17 @@
-/** A request of plain HTTP, as the guard and the handlers of methods see it. */
+/** A plain HTTP request, as seen by the guard and by method handlers. */
 import type { Caller } from "../../api/index.ts";
 import { GrpcStatus, RpcError, type CallContext } from "../../rpc/index.ts";
 import { HttpCredentials } from "./credentials.ts";
 import type { HttpCall } from "./http-call.ts";
 
-/** A request that was admitted. `context` is cancelled if the client leaves or its right ends. */
+/** An admitted request. `context` is canceled if the client disconnects or loses permission. */
 export interface Admitted {
   readonly call: HttpCall;
   readonly context: CallContext;
   readonly caller: Caller;
 }
 
-/** It is cancelled when its client leaves. */
+/** A call context that is canceled when the client disconnects. */
 export class GuardedCall extends HttpCredentials implements CallContext {
   readonly isTranslated = true;
   readonly requestBytes: number;
@@ -37,6 +37,6 @@ export class GuardedCall extends HttpCredentials implements CallContext {
     else callback(this.#reason);
   }
 
-  /** A route sends its head itself. */
+  /** Routes send their own headers. */
   sendHead(): void {}
 }

@@ -1,6 +1,6 @@
 /**
- * One plain HTTP request and its answer, for every version of HTTP. HTTP/1.1 comes from node:http,
- * and HTTP/2 from the server of the gRPC port. The body is collected up to a bound.
+ * A plain HTTP request and its response, independent of the HTTP version. HTTP/1.1 comes from
+ * node:http, and HTTP/2 from the gRPC server. The body is buffered up to a limit.
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
@@ -12,37 +12,39 @@ export const JSON_TYPE = { "content-type": "application/json" } as const;
 
 const TEXT = { "content-type": "text/plain; charset=utf-8" };
 
-/** A request and its answer, as routes see them. */
+/** A request and its response, as seen by routes. */
 export interface HttpCall {
   readonly method: string;
-  /** The path exactly as it was sent. It is not decoded, and ".." is not resolved. */
+  /** The raw path: not decoded, and with ".." unresolved. */
   readonly path: string;
   readonly query: URLSearchParams;
   readonly host: string;
-  /** Tells whether the request came over TLS. */
+  /** Whether the request arrived over TLS. */
   readonly isSecure: boolean;
   readonly peer: CallPeer;
   readonly body: Uint8Array;
   header(name: string): string | undefined;
-  /** Sends the whole answer. */
+  /** Sends the complete response. */
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void;
-  /** Sends the head of an answer. write() continues it. */
+  /** Sends the response headers. The body follows with write(). */
   begin(status: number, headers: Readonly<Record<string, string>>): void;
   /**
-   * Sends a part. Its bytes must not change afterwards. Returns false if many bytes wait, and then
-   * the caller should wait for drained().
+   * Sends a chunk, which must not be modified afterward. Returns false to signal backpressure, in
+   * which case the caller should await drained().
    */
   write(part: string | Uint8Array): boolean;
   /**
-   * Resolves when few bytes wait and the connection sends this answer, or when the client is gone.
+   * Resolves when the buffer has drained and this response is the connection's current one, or when
+   * the client disconnects.
    */
   drained(): Promise<void>;
   end(): void;
-  /** Calls back once if the client leaves before the end. */
+  /** Calls back once if the client disconnects before the response ends. */
   onGone(callback: () => void): void;
   /**
-   * Calls back once if the client has closed its sending side before the end. It may still read, or
-   * it may be gone, which only a write would show. So a call must end then if it could wait for ever.
+   * Calls back once if the client half-closes before the response ends. Only a write would reveal
+   * whether it is still reading or gone, so a call that could block indefinitely must end at that
+   * point.
    */
   onHalfClosed(callback: () => void): void;
 }
@@ -53,11 +55,11 @@ interface RequestTarget {
 }
 
 /**
- * Returns the path and query of a request. URL is not used, because it would resolve "..", which a
- * key may contain.
+ * Splits a request target into path and query. Avoids URL, which would resolve a ".." that is part
+ * of a key.
  */
 export function targetOf(text: string): RequestTarget {
-  // Other targets, such as "*" or "http://...", get an empty path, at which there is no route.
+  // Other targets, such as "*" or "http://...", get an empty path, which matches no route.
   if (!text.startsWith("/")) return { path: "", query: new URLSearchParams() };
   const [target = ""] = text.split("#", 1);
   const mark = target.indexOf("?");
@@ -106,7 +108,7 @@ export function collectHttp1(
   };
   request.on("error", () => {});
   response.on("error", () => {});
-  // The body is kept in memory until the answer is sent, or the client is gone.
+  // The body stays in memory until the response is sent or the client disconnects.
   response.once("close", giveBack);
   if ((request.headersDistinct["host"]?.length ?? 0) > 1) return refuse(400, "there must be only one Host header");
   if (memory.isRejected === true) return deny();
@@ -120,12 +122,12 @@ export function collectHttp1(
     parts.push(part);
   });
   request.on("end", () => {
-    // If the client is already gone, there will be no event that says so.
+    // If the client has already disconnected, no event will report it.
     if (!response.destroyed) onCall(new Http1Call(request, response, { body: Buffer.concat(parts), unsent }), false);
   });
 }
 
-/** Holds what the head of a request to node:http says. */
+/** The request line and headers of a node:http request. */
 export class Http1Head {
   readonly method: string;
   readonly path: string;
@@ -167,7 +169,7 @@ class Http1Call extends Http1Head implements HttpCall {
   }
 
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void {
-    // After the response has closed, nobody would give these bytes back.
+    // Once the response has closed, these bytes would never be released.
     if (this.#response.destroyed) return;
     const bytes = ownBytesOf(body);
     this.#unsent.add(bytes.length);
@@ -183,15 +185,15 @@ class Http1Call extends Http1Head implements HttpCall {
   write(part: string | Uint8Array): boolean {
     // After the response has closed, node:http would never report these bytes as sent.
     if (this.#response.destroyed) return true;
-    // Bytes are written because a text may take twice as much memory as it has characters.
+    // Write bytes, because a string can take two bytes of memory per character.
     const bytes = typeof part === "string" ? Buffer.from(part) : part;
     this.#unsent.add(bytes.length);
     return this.#response.write(bytes, () => this.#unsent.taken(bytes.length)) && !this.#isBehind;
   }
 
   /**
-   * Tells whether another answer of the connection must be sent first. Until then, everything that
-   * is written stays in memory.
+   * Whether an earlier pipelined response must be sent first. Until then, all writes are buffered
+   * in memory.
    */
   get #isBehind(): boolean {
     return this.#response.socket === null;
@@ -232,7 +234,7 @@ class Http1Call extends Http1Head implements HttpCall {
   }
 }
 
-/** Presents a request over HTTP/2 as an HttpCall. */
+/** Adapts an HTTP/2 request to HttpCall. */
 export class Http2Call implements HttpCall {
   readonly method: string;
   readonly path: string;
@@ -309,11 +311,11 @@ export class Http2Call implements HttpCall {
     this.#gone.push(callback);
   }
 
-  /** Over HTTP/2 every request ends like this, and a connection that ends is gone. */
+  /** Every HTTP/2 request half-closes, and a closed connection is reported as a disconnect. */
   onHalfClosed(): void {}
 }
 
-/** Copies a view, because it would keep its whole buffer in memory until the client has read it. */
+/** Copies a view, which would otherwise retain its whole backing buffer until the client has read it. */
 function ownBytesOf(body: string | Uint8Array): Uint8Array {
   return typeof body === "string" || body.length < body.buffer.byteLength ? Buffer.from(body) : body;
 }

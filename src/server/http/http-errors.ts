@@ -1,4 +1,4 @@
-/** Turns the errors of routes into answers. The JSON gateway has etcd's form of errors instead. */
+/** Converts route errors to responses. The JSON gateway uses etcd's error format instead. */
 import { etcdError } from "../../api/etcd-errors.ts";
 import { EngineError } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
@@ -22,7 +22,7 @@ const STATUSES: Readonly<Partial<Record<Code, number>>> = {
   NO_SPACE: 507,
 };
 
-/** The engine's codes for the errors of the guard and of a login, which are etcd's. */
+/** Engine error codes for the etcd errors that the guard and authentication return. */
 const CODES: Readonly<Record<number, Code>> = {
   [GrpcStatus.INVALID_ARGUMENT]: "INVALID_ARGUMENT",
   [GrpcStatus.UNAUTHENTICATED]: "UNAUTHENTICATED",
@@ -30,13 +30,13 @@ const CODES: Readonly<Record<number, Code>> = {
   [GrpcStatus.FAILED_PRECONDITION]: "REFUSED",
   [GrpcStatus.RESOURCE_EXHAUSTED]: "OVERLOADED",
 };
-/** Etcd tells these two as invalid arguments. */
+/** etcd reports these two as invalid arguments. */
 const WITHOUT_USER: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("authFailed").message]);
 
-/** Etcd's text for a call without a token does not say what is missing. */
+/** etcd's message for a call without a token does not say what is missing. */
 const NO_TOKEN = "auth is on: get a token from /v3/auth/authenticate, and send it in the header Authorization";
 
-/** An error as clients of routes are told it. A fault of the server has no code. */
+/** An error as reported to route clients. Internal server errors have no code. */
 export interface ErrorBody {
   readonly error: string;
   readonly code?: Code;
@@ -52,7 +52,7 @@ export function errorBodyOf(error: unknown): ErrorBody {
   return { error: text, code, mayHaveApplied: false };
 }
 
-/** Answers with an error. If the answer has begun, it is cut off. */
+/** Responds with an error. A response that has already started is truncated. */
 export function respondError(call: HttpCall, error: unknown): void {
   const body = errorBodyOf(error);
   const status = (body.code && STATUSES[body.code]) ?? 500;
@@ -64,11 +64,11 @@ export function respondError(call: HttpCall, error: unknown): void {
   }
 }
 
-/** Ends an answer that has begun and cannot be completed. The client may be gone. */
+/** Ends a partial response that cannot be completed. The client may have disconnected. */
 function endQuietly(call: HttpCall): void {
   try {
     call.end();
   } catch {
-    // The answer had already ended.
+    // The response had already ended.
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Tests plain HTTP on the gRPC port: the gateway, the interface to keys, probes, metrics, and which
- * requests are refused.
+ * Tests plain HTTP on the gRPC port: the gateway, the key API, probes, metrics, and which requests
+ * are rejected.
  */
 import assert from "node:assert/strict";
 import { request as httpRequest } from "node:http";
@@ -28,7 +28,7 @@ async function post(address: string, path: string, body: unknown): Promise<Poste
   return { status: response.status, json: await response.json() };
 }
 
-/** Sends a request with these headers. fetch() would set them itself. */
+/** Sends a request with headers that fetch() would override. */
 function get(address: string, path: string, headers: Readonly<Record<string, string>>): Promise<number> {
   const [host, port] = address.split(":");
   return new Promise((resolve, reject) => {
@@ -40,7 +40,7 @@ function get(address: string, path: string, headers: Readonly<Record<string, str
   });
 }
 
-/** Reads a streamed body until it has this many lines. */
+/** Reads `count` lines of a streamed body. */
 async function lines(response: Response, count: number): Promise<string[]> {
   const reader = response.body!.getReader();
   let text = "";
@@ -54,7 +54,7 @@ async function lines(response: Response, count: number): Promise<string[]> {
   return text.split("\n").slice(0, count);
 }
 
-void test("The gateway accepts names in both spellings and integers as text or numbers, and leaves out default values", async (context) => {
+void test("the gateway accepts both field name spellings and integers as strings or numbers, and omits default values", async (context) => {
   const { address } = await startServed(context);
   assert.equal((await post(address, "/v3/kv/put", { key: base64("a"), value: base64("1"), prevKv: true })).status, 200);
   const put = await post(address, "/v3/kv/put", {
@@ -75,7 +75,7 @@ void test("The gateway accepts names in both spellings and integers as text or n
   assert.equal((await post(address, "/v3/kv/lease/timetolive", { ID: "9007199254740993" })).json.grantedTTL, "60");
 });
 
-void test("The gateway answers errors with code, text and HTTP status", async (context) => {
+void test("gateway errors have a code, a message and an HTTP status", async (context) => {
   const { address } = await startServed(context);
   assert.deepEqual(await post(address, "/v3/kv/put", {}), {
     status: 400,
@@ -96,7 +96,7 @@ void test("The gateway answers errors with code, text and HTTP status", async (c
   assert.ok(large === undefined || large.status === 413);
 });
 
-void test("The gateway's limit counts the size that a request has over gRPC", async (context) => {
+void test("the gateway's size limit applies to a request's gRPC encoding", async (context) => {
   const { address, engine } = await startServed(context, { requestBytesMax: 1_000_000 });
   const put = (bytes: number): Promise<Posted> =>
     post(address, "/v3/kv/put", { key: base64("k"), value: Buffer.alloc(bytes).toString("base64") });
@@ -107,7 +107,7 @@ void test("The gateway's limit counts the size that a request has over gRPC", as
   assert.match(String(refused.json.message), /received message larger than max \(1000\d+ vs\. 1000000\)/);
 });
 
-void test("The gateway ends a call when its Grpc-Timeout is over", async (context) => {
+void test("the gateway ends a call when its Grpc-Timeout expires", async (context) => {
   const { address } = await startServed(context);
   const ask = (path: string, timeout: string, body: object): Promise<Response> =>
     fetch(`http://${address}${path}`, { method: "POST", headers: { "grpc-timeout": timeout }, body: JSON.stringify(body) });
@@ -120,7 +120,7 @@ void test("The gateway ends a call when its Grpc-Timeout is over", async (contex
   assert.equal((await ask("/v3/kv/range", "soon", { key: name })).status, 400);
 });
 
-void test("The gateway answers streams in lines: a watch, and renewals that end", async (context) => {
+void test("the gateway streams responses as lines, for a watch and for a finite stream of renewals", async (context) => {
   const { address, engine } = await startServed(context);
   const watching = await fetch(`http://${address}/v3/watch`, {
     method: "POST",
@@ -139,7 +139,7 @@ void test("The gateway answers streams in lines: a watch, and renewals that end"
   assert.equal(JSON.parse(await renewed.text()).result.TTL, "60");
 });
 
-void test("Keys can be put, read, listed, watched and deleted with plain HTTP", async (context) => {
+void test("keys can be put, read, listed, watched and deleted over plain HTTP", async (context) => {
   const { address } = await startServed(context);
   const at = `http://${address}/kv`;
   const put = await fetch(`${at}/config/timeout`, { method: "PUT", body: "30" });
@@ -176,7 +176,7 @@ void test("Keys can be put, read, listed, watched and deleted with plain HTTP", 
   assert.equal((await fetch(`${at}/config/timeout`)).status, 404);
 });
 
-void test("A watch as server-sent events continues where it was cut off", async (context) => {
+void test("a server-sent events watch resumes where it was cut off", async (context) => {
   const { address, engine } = await startServed(context);
   for (const value of ["1", "2", "3", "4"]) await engine.put("k", value);
   const at = `http://${address}/kv/k`;
@@ -199,7 +199,7 @@ void test("A watch as server-sent events continues where it was cut off", async 
   assert.match(await gone.text(), /COMPACTED/);
 });
 
-void test("Probes tell whether the node is alive, ready and healthy, check by check", async (context) => {
+void test("probes report liveness, readiness and health, check by check", async (context) => {
   const { address } = await startServed(context);
   const ask = async (path: string, at = address): Promise<readonly [number, string]> => {
     const response = await fetch(`http://${at}${path}`);
@@ -218,7 +218,7 @@ void test("Probes tell whether the node is alive, ready and healthy, check by ch
   assert.equal((await fetch(`http://${address}/health`, { method: "POST" })).status, 405);
 });
 
-void test("Calls are counted by method and code", async (context) => {
+void test("calls are counted by method and code", async (context) => {
   const { address } = await startServed(context);
   await post(address, "/v3/kv/range", { key: base64("a") });
   await post(address, "/v3/kv/range", {});
@@ -229,7 +229,7 @@ void test("Calls are counted by method and code", async (context) => {
   assert.ok(metrics.includes(`grpc_server_handled_total{${labels},grpc_code="InvalidArgument"} 1\n`));
 });
 
-void test("Foreign web pages cannot use the server: other hosts, origins and sites are refused", async (context) => {
+void test("foreign web pages cannot use the server: other hosts, origins and sites are rejected", async (context) => {
   const engine = await Engine.open({ dataDir: "memory:", name: "n1" });
   context.after(() => engine.close());
   const http = { allowedHosts: ["db.example"], allowedOrigins: ["https://console.example"] };
@@ -261,7 +261,7 @@ void test("Foreign web pages cannot use the server: other hosts, origins and sit
   for (const [status, headers] of cases) assert.equal(await get(address, "/livez", headers), status, JSON.stringify(headers));
 });
 
-void test("An asterisk allows any host and any page; without the gateway, the rest of HTTP is served", async (context) => {
+void test("an asterisk allows any host and origin, and the rest of HTTP is served without the gateway", async (context) => {
   const engine = await Engine.open({ dataDir: "memory:", name: "n1" });
   context.after(() => engine.close());
   const server = await serve(engine, {
@@ -278,7 +278,7 @@ void test("An asterisk allows any host and any page; without the gateway, the re
   assert.equal((await fetch(`http://${address}/v3/kv/range`, { method: "POST", body: "{}" })).status, 404);
 });
 
-void test("Plain HTTP/2 on the same port gets the same answers as HTTP/1.1", async (context) => {
+void test("plain HTTP/2 on the same port gets the same responses as HTTP/1.1", async (context) => {
   const { address } = await startServed(context);
   const session = connectHttp2(`http://${address}`);
   context.after(() => session.destroy());
@@ -300,7 +300,7 @@ void test("Plain HTTP/2 on the same port gets the same answers as HTTP/1.1", asy
   assert.equal((await ask({ ":path": "/kv/a", ":authority": "evil.example" }))[0], 421);
 });
 
-void test("A connection that does not finish its request is closed", { timeout: 20_000 }, async (context) => {
+void test("a connection that does not finish its request is closed", { timeout: 20_000 }, async (context) => {
   const http1 = createHttp1Server((_request, response) => response.end("ok"), { headMs: 50, requestMs: 100, checkMs: 10 });
   context.after(() => http1.close());
   const listener = createNetServer((socket) => http1.emit("connection", socket));
@@ -315,7 +315,7 @@ void test("A connection that does not finish its request is closed", { timeout: 
   }
 });
 
-void test("The gateway accepts a value of a megabyte, and integers keep all their digits", async (context) => {
+void test("the gateway accepts a 1 MB value and preserves integer precision", async (context) => {
   const { address } = await startServed(context);
   const value = Buffer.alloc(1_000_000, 0x31).toString("base64");
   assert.equal((await post(address, "/v3/kv/put", { key: base64("12345678901234567890"), value })).status, 200);
@@ -332,7 +332,7 @@ void test("The gateway accepts a value of a megabyte, and integers keep all thei
   );
 });
 
-void test("Without HTTP only gRPC is served", async (context) => {
+void test("only gRPC is served when HTTP is disabled", async (context) => {
   const { address, client } = await startServed(context, { http: false });
   await assert.rejects(fetch(`http://${address}/livez`));
   assert.equal((await client.call("grpc.health.v1.Health", "Check", {})).status, 1);

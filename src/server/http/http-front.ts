@@ -1,7 +1,4 @@
-/**
- * Plain HTTP on the gRPC port. It decides which requests are accepted, and which route answers
- * them.
- */
+/** Plain HTTP on the gRPC port: decides which requests to accept, and routes them. */
 import { once } from "node:events";
 import { ServerResponse, type IncomingMessage, type Server } from "node:http";
 import type { Socket } from "node:net";
@@ -44,13 +41,13 @@ const PIPELINED_TICKETS_MAX = 8;
 /** How many times larger a request may be as JSON than over gRPC. */
 export const JSON_FACTOR = 2;
 /**
- * Answers in JSON may use this part of the memory for unread answers, because each one also leaves
- * texts behind that V8 has not collected yet. The longest single answer still fits: it has half of
- * that memory, and a third more as JSON.
+ * Fraction of the unread-response budget available to JSON responses, which also leave behind
+ * strings that V8 has not collected yet. The largest single response still fits: it takes half of
+ * the budget, plus a third as JSON.
  */
 const JSON_SHARE = 3 / 4;
 
-/** The plain HTTP of one front end. */
+/** The plain HTTP handling of one server thread. */
 export class HttpFront {
   readonly #routes: Routes;
   readonly #strangers: Strangers;
@@ -78,9 +75,9 @@ export class HttpFront {
     readonly options: ResolvedServeOptions;
     readonly clientUrls: () => readonly string[];
     readonly bodiesBytesMax: number;
-    /** The memory for answers that clients of HTTP/1.1 and WebSockets have not read. */
+    /** Memory budget for responses that HTTP/1.1 and WebSocket clients have not read. */
     readonly answersBytesMax: number;
-    /** Collects the garbage of this thread when it is time. */
+    /** Runs garbage collection on this thread if it is due. */
     readonly collect: (() => void) | undefined;
     readonly onFault: FaultListener;
   }) {
@@ -162,10 +159,7 @@ export class HttpFront {
     return ticket === undefined ? this.#answers : this.#unauthenticatedAnswers;
   }
 
-  /**
-   * Answers a request to change to another protocol. The `server` of node:http has given up the
-   * connection.
-   */
+  /** Handles an Upgrade request. The node:http `server` has already released the connection. */
   onUpgrade(server: Server, request: IncomingMessage, socket: Duplex, head: Buffer): void {
     if (!isWebSocket(request)) return declineUpgrade(server, request, socket, head);
     const host = request.headers.host ?? "";
@@ -185,15 +179,12 @@ export class HttpFront {
     });
   }
 
-  /** Tells whether HTTP/1.1 calls are running. */
+  /** Whether any HTTP/1.1 calls are in flight. */
   get isAsked(): boolean {
     return this.#underWay.size > 0;
   }
 
-  /**
-   * Waits until the calls that run at this moment are completely answered, but not longer than the
-   * given time.
-   */
+  /** Waits, up to the timeout, for the calls currently in flight to complete. */
   async settle(timeoutMs: number): Promise<void> {
     const waiting = [...this.#underWay];
     for (const response of waiting)
@@ -214,7 +205,7 @@ export class HttpFront {
     const gateway = this.#gateway?.has(call.path) === true ? this.#gateway : undefined;
     if (isDenied) return (gateway === undefined ? respondError : rejectGatewayCall)(call, ticket!.deny());
     (gateway?.handle(call, ticket) ?? this.#routes.answer(call)).catch((error: unknown) => {
-      // A path may have a key in it, which does not belong in the log.
+      // The path may contain a key, which must not be logged.
       if (!EngineError.is(error) && !RpcError.is(error)) this.#onFault(error, call.path.split("/", 2).join("/"));
       respondError(call, error);
     });

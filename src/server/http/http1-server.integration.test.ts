@@ -1,6 +1,6 @@
 /**
- * Tests unusual requests of plain HTTP, which no ordinary client sends. The server must take them
- * as they are, or refuse them with a reason. It must never use more memory than its bound.
+ * Tests unusual HTTP requests that no ordinary client sends. The server must accept them verbatim
+ * or reject them with a reason, and never exceed its memory limit.
  */
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -19,7 +19,7 @@ interface Asked {
   readonly body: string;
 }
 
-/** Sends a request whose path is not changed. fetch() would change it. */
+/** Sends a request without the path normalization that fetch() applies. */
 function ask(
   address: string,
   path: string,
@@ -37,7 +37,7 @@ function ask(
   });
 }
 
-/** Returns everything that the server sends until the connection ends. */
+/** Returns everything that the server sends until the connection closes. */
 async function talk(address: string, text: string): Promise<string> {
   const [host, port] = address.split(":");
   const socket = connect(Number(port), host);
@@ -51,7 +51,7 @@ async function talk(address: string, text: string): Promise<string> {
 
 const HEAD = "HTTP/1.1\r\nHost: localhost\r\n";
 
-/** Sends a text, closes the sending side, and returns everything that the server sends. */
+/** Sends text, half-closes the connection, and returns everything that the server sends. */
 async function halfClosed(address: string, text: string): Promise<string> {
   const [host, port] = address.split(":");
   const socket = connect({ port: Number(port), host: host!, allowHalfOpen: true });
@@ -62,7 +62,7 @@ async function halfClosed(address: string, text: string): Promise<string> {
   return said;
 }
 
-void test("A path is not changed: a key may have dots, both kinds of slashes, and any byte", async (context) => {
+void test("paths are not normalized: a key can contain dots, both kinds of slash, and any byte", async (context) => {
   const { address, engine } = await startServed(context);
   const keys = [
     ["a/../b", "a/../b"],
@@ -87,7 +87,7 @@ void test("A path is not changed: a key may have dots, both kinds of slashes, an
     assert.equal((await ask(address, path)).status, 404, path);
 });
 
-void test("An invalid request is answered with an error, but never in place of the answer to another request", async (context) => {
+void test("an invalid request gets an error, but never in place of another request's response", async (context) => {
   const { address } = await startServed(context);
   assert.match(await talk(address, "NONSENSE\r\n\r\n"), /^HTTP\/1\.1 400 Bad Request\r\n/);
   assert.match(
@@ -104,7 +104,7 @@ void test("An invalid request is answered with an error, but never in place of t
   assert.match(await talk(address, "GET /readyz HTTP/1.0\r\n\r\n"), /^HTTP\/1\.1 200 /, "as HAProxy checks health");
 });
 
-void test("A server that closes still answers the running calls of HTTP/1.1", { timeout: 20_000 }, async (context) => {
+void test("a closing server still responds to in-flight HTTP/1.1 calls", { timeout: 20_000 }, async (context) => {
   const { address, client, server } = await startServed(context);
   const { ID } = await client.call("etcdserverpb.Lease", "LeaseGrant", { TTL: 60 });
   await client.call("v3lockpb.Lock", "Lock", { name: bytes("l"), lease: ID });
@@ -112,13 +112,13 @@ void test("A server that closes still answers the running calls of HTTP/1.1", { 
     method: "POST",
     body: JSON.stringify({ name: Buffer.from("l").toString("base64") }),
   });
-  // The client waits for the lock as soon as its key is there.
+  // Once its key exists, the client is waiting for the lock.
   while ((await client.call("etcdserverpb.KV", "Range", { key: bytes("l/"), range_end: bytes("l0") })).count < 2);
   await server.close();
   assert.ok((await waiting).status >= 500);
 });
 
-void test("A client that closes its sending side behind a request gets the answer", { timeout: 20_000 }, async (context) => {
+void test("a client that half-closes after a request still gets the response", { timeout: 20_000 }, async (context) => {
   const { address, engine } = await startServed(context);
   await engine.put("a", "1");
   const put = JSON.stringify({ key: "YQ==", value: "Mg==" });
@@ -132,7 +132,7 @@ void test("A client that closes its sending side behind a request gets the answe
 });
 
 void test(
-  "A call that may wait for ever ends when its client closes its sending side, because the client may be gone",
+  "a call that could wait forever ends when its client half-closes, because the client may be gone",
   { timeout: 20_000 },
   async (context) => {
     const { address, client } = await startServed(context);
@@ -151,7 +151,7 @@ void test(
   },
 );
 
-void test("Requests that a client sends before it has the answers wait for each other", { timeout: 60_000 }, async (context) => {
+void test("pipelined requests wait for each other", { timeout: 60_000 }, async (context) => {
   const { address, engine } = await startServed(context);
   const count = 3_000;
   const text = Array.from({ length: count }, (_, i) => `PUT /kv/a ${HEAD}Content-Length: 4\r\n\r\n${1_000 + i}`).join("");
@@ -160,7 +160,7 @@ void test("Requests that a client sends before it has the answers wait for each 
   assert.equal(revisions.length, count);
   assert.equal((await engine.get("a"))?.version, count);
 
-  // If the first call does not end, only some of the later ones begin.
+  // If the first call never ends, only some of the later ones start.
   const watches = async (): Promise<number> =>
     Number(/^etcd_debugging_mvcc_watcher_total (\d+)/m.exec((await ask(address, "/metrics")).body)![1]);
   const [host, port] = address.split(":");
@@ -172,17 +172,18 @@ void test("Requests that a client sends before it has the answers wait for each 
   while ((await watches()) < 64);
   for (let i = 0; i < 5; i++) assert.equal(await watches(), 64);
   socket.destroy();
-  // The server reads no more from this connection. So only an answer shows that the client is gone.
+  // The server has stopped reading this connection, so only writing a response reveals that the
+  // client is gone.
   while ((await watches()) > 0) await engine.put("k0", "");
 });
 
-void test("Answers that wait for another answer end with their connection", async (context) => {
+void test("responses queued behind another end with their connection", async (context) => {
   const { address, engine } = await startServed(context);
   const watches = async (): Promise<string | undefined> =>
     /^etcd_debugging_mvcc_watcher_total (\d+)/m.exec((await ask(address, "/metrics")).body)?.[1];
   const [host, port] = address.split(":");
   const socket = connect(Number(port), host);
-  // The keys are different, because the watches of one key share one watch of the node.
+  // Use distinct keys, because watches on one key share a single node watch.
   for (const key of ["a", "b", "c"]) {
     const create = JSON.stringify({ create_request: { key: Buffer.from(key).toString("base64") } });
     socket.write(`POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: ${create.length}\r\n\r\n${create}`);
@@ -193,7 +194,7 @@ void test("Answers that wait for another answer end with their connection", asyn
   await engine.put("a", "1");
 });
 
-void test("Invalid numbers and methods are refused", async (context) => {
+void test("invalid numbers and methods are rejected", async (context) => {
   const { address } = await startServed(context);
   assert.equal((await ask(address, "/kv/?prefix&limit=many")).status, 400);
   assert.equal((await ask(address, "/kv/?prefix&limit=0")).status, 400);
@@ -213,7 +214,7 @@ void test("Invalid numbers and methods are refused", async (context) => {
   assert.equal((await ask(address, "/version", { headers: sent })).status, 403);
 });
 
-void test("The gateway refuses invalid names of enums, incomplete base64, and text between the requests of a stream", async (context) => {
+void test("the gateway rejects invalid enum names, truncated base64, and text between a stream's requests", async (context) => {
   const { address } = await startServed(context);
   const post = async (path: string, body: string): Promise<string> => {
     const { status, body: text } = await ask(address, path, { method: "POST", body });
@@ -231,7 +232,7 @@ void test("The gateway refuses invalid names of enums, incomplete base64, and te
     assert.equal(await post("/v3/lease/keepalive", body), "400 the body is not JSON", body);
 });
 
-void test("An answer that is too large has another status than too many requests", () => {
+void test("an oversized response has a different status from too many requests", () => {
   const error = new EngineError("OVERLOADED", "the answer is too large", { limit: "answerBytes", max: 1, retryAfterMs: 0 });
   assert.equal((wireError(error) as Error).message, "etcdserver: the answer is too large");
   const range = new EngineError("OVERLOADED", "any", { limit: "rangeBytes", max: 67_108_864, retryAfterMs: 0 });
@@ -243,7 +244,7 @@ void test("An answer that is too large has another status than too many requests
 });
 
 void test(
-  "The memory of bodies is bounded, each and all together; it is released when a client leaves, and small bodies always have room",
+  "body memory is limited per request and in total, is released on disconnect, and always admits small bodies",
   { timeout: 20_000 },
   async (context) => {
     const budget = new BodyBudget(200_000, 300_000);
@@ -262,7 +263,7 @@ void test(
     const put = (body: string): Promise<Asked> => ask(address, "/", { method: "PUT", body });
     assert.deepEqual(await put("x".repeat(200_000)), { status: 200, body: "200000" });
     assert.equal((await put("x".repeat(200_001))).status, 413);
-    // The client never sends the last byte, so the server has to keep the rest.
+    // The client never sends the last byte, so the server must buffer the rest.
     const { port } = server.address() as AddressInfo;
     const slow = connect(port, "127.0.0.1");
     context.after(() => slow.destroy());
@@ -277,8 +278,8 @@ void test(
 );
 
 /**
- * Asks again until the answer has this status. The server notices the bytes and the end of a
- * connection a little later.
+ * Retries until the response has the given status, because the server notices bytes and disconnects
+ * with a slight delay.
  */
 async function until(asking: () => Promise<Asked>, status: number): Promise<Asked> {
   for (;;) {

@@ -1,29 +1,29 @@
 /**
- * The HTTP/1.1 server on the gRPC port. It is a server of node:http that does not listen itself,
- * but is handed connections. Each connection has a limited time to send its request.
+ * The HTTP/1.1 server on the gRPC port: a node:http server that is handed connections instead of
+ * listening. Each connection has a deadline for sending its request.
  */
 import { createServer, STATUS_CODES, type RequestListener, type Server } from "node:http";
 import type { Duplex } from "node:stream";
 
-/** How long a client may take, in milliseconds. */
+/** Client timeouts, in milliseconds. */
 export interface Http1Timeouts {
-  /** The time from the first byte to the end of the head, and to the end of the body. */
+  /** Time from the first byte to the end of the headers, and to the end of the body. */
   readonly headMs: number;
   readonly requestMs: number;
-  /** How often these times are checked. */
+  /** How often the timeouts are checked. */
   readonly checkMs: number;
 }
 
 const TIMEOUTS: Http1Timeouts = { headMs: 20_000, requestMs: 60_000, checkMs: 5_000 };
-/** The time that a connection may wait between two requests. */
+/** Idle timeout between requests on a connection. */
 const IDLE_MS = 60_000;
 const HEAD_BYTES_MAX = 16_384;
-/** The time for sending the answer to an invalid request. */
+/** Time allowed for sending the response to an invalid request. */
 const LINGER_MS = 1_000;
 
 /**
- * Creates the server. Its event "connection" takes connections. close() must be called at the end
- * to stop its timer.
+ * Creates the server, which accepts connections through its "connection" event. Call close() to
+ * stop its timer.
  */
 export function createHttp1Server(listener: RequestListener, timeouts: Http1Timeouts = TIMEOUTS): Server {
   const server = createServer(
@@ -40,32 +40,29 @@ export function createHttp1Server(listener: RequestListener, timeouts: Http1Time
   const asked = new WeakSet<Duplex>();
   server.on("request", ({ socket }) => asked.add(socket));
   server.on("clientError", (error: NodeJS.ErrnoException, socket) => {
-    // The client would take this answer for the answer to its earlier request.
+    // The client would mistake this for the response to its earlier request.
     if (asked.has(socket) || !socket.writable) socket.destroy();
     else refuse(STATUS[error.code ?? ""] ?? 400, socket);
   });
-  // Node checks the times of connections only after this event. The server never listens, so the
-  // event is emitted here.
+  // Node.js enforces connection timeouts only after this event. The server never listens, so emit
+  // it here.
   server.emit("listening");
   return server;
 }
 
 /**
- * Lets the clients of a server close their sending side behind a request, as `nc -N` does. They get
- * the answer, and then the connection ends. The connections must have `allowHalfOpen`.
+ * Lets clients half-close after a request, as `nc -N` does, and still receive the response before
+ * the connection closes. The connections must have `allowHalfOpen`.
  */
 export function answerHalfClosed(server: Server): void {
-  // The types do not know this property of node:http.
+  // This node:http property is missing from the type definitions.
   Object.assign(server, { httpAllowHalfOpen: true });
 }
 
-/** The statuses for error codes of node:http. */
+/** HTTP statuses for node:http error codes. */
 const STATUS: Readonly<Record<string, number>> = { HPE_HEADER_OVERFLOW: 431, ERR_HTTP_REQUEST_TIMEOUT: 408 };
 
-/**
- * Answers with a status alone, and closes the connection. It is also closed if the client does not
- * read the answer.
- */
+/** Responds with only a status and closes the connection, even if the client does not read the response. */
 export function refuse(status: number, socket: Duplex): void {
   socket.on("error", () => {});
   setTimeout(() => socket.destroy(), LINGER_MS).unref();

@@ -1,8 +1,7 @@
 /**
- * A simple interface to keys, for people with curl. It has GET, PUT and DELETE of /kv/KEY, lists of
- * all keys with a prefix, and changes as server-sent events. A stream of events can continue where
- * it was cut off. Keys and values that are text stay text. Others are sent as base64, in fields
- * whose names say so.
+ * A simple key-value interface for curl: GET, PUT and DELETE on /kv/KEY, listing by prefix, and
+ * watches as resumable server-sent events. Keys and values that are text are sent as text. Others
+ * are sent as base64, in fields named accordingly.
  */
 import { isUtf8 } from "node:buffer";
 import { shownBytes, shownKeyValue } from "../../client/decoded-kv.ts";
@@ -20,17 +19,20 @@ const PROGRESS_MS = 15_000;
 const PREFIX = "/kv/";
 const ANY_KEY = Uint8Array.of(0);
 
-/** Tells whether a GET asks for a stream of events. */
+/** Returns whether a GET requests an event stream. */
 export function isWatch(call: HttpCall): boolean {
   return call.query.has("watch") || call.header("accept") === "text/event-stream";
 }
 
-/** Tells whether a request is about all keys with a prefix. */
+/** Returns whether a request targets all keys with a prefix. */
 export function isList(call: HttpCall): boolean {
   return call.query.has("prefix");
 }
 
-/** Returns a function that says what a request needs. That throws INVALID_ARGUMENT without a key. */
+/**
+ * Returns a function that computes a request's required permissions, or throws INVALID_ARGUMENT if
+ * it has no key.
+ */
 export function needsOfKeys(kind: "read" | "write"): (call: HttpCall) => readonly Need[] {
   return (call) => {
     const key = keyOf(call);
@@ -48,13 +50,13 @@ function targetOf(call: HttpCall): Target {
   return isList(call) ? rangeOf(keyOf(call)) : keyOf(call);
 }
 
-/** Answers a DELETE. */
+/** Handles a DELETE. */
 export async function deleteKeys(client: Client, call: HttpCall): Promise<void> {
   const { deleted, revision } = await client.delete(targetOf(call));
   call.respond(200, JSON_TYPE, json({ deleted, revision }));
 }
 
-/** Returns the bytes of a path. %XX can be any byte. */
+/** Percent-decodes a path to bytes. %XX can be any byte. */
 function decodeKey(path: string): Uint8Array {
   const bytes: number[] = [];
   for (let i = 0; i < path.length; i++) {
@@ -81,7 +83,7 @@ function readOptionsOf(call: HttpCall): ReadOptions {
   };
 }
 
-/** Answers a GET of one key. */
+/** Handles a GET of one key. */
 export async function getKey(client: Client, call: HttpCall): Promise<void> {
   const kv = await client.get(keyOf(call), readOptionsOf(call));
   if (kv === undefined) return call.respond(404, JSON_TYPE, json({ error: "there is no such key" }));
@@ -91,9 +93,9 @@ export async function getKey(client: Client, call: HttpCall): Promise<void> {
     200,
     {
       "content-type": isUtf8(value) ? "text/plain; charset=utf-8" : "application/octet-stream",
-      // This keeps browsers from showing the value as a page.
+      // Keeps browsers from rendering the value as a page.
       "x-content-type-options": "nosniff",
-      // A cache that several users share must not keep what a cookie has allowed.
+      // Shared caches must not store a response that a cookie authorized.
       "cache-control": "private, no-cache",
       etag: `"${kv.modRevision}"`,
       "x-create-revision": String(kv.createRevision),
@@ -104,7 +106,7 @@ export async function getKey(client: Client, call: HttpCall): Promise<void> {
   );
 }
 
-/** Answers a GET of a prefix. `listed` limits the pages of lists that are read at a time. */
+/** Handles a GET of a prefix. `listed` limits how many pages are read concurrently. */
 export async function listKeys(backend: Backend, { call, context, caller }: Admitted, listed: FewAtATime): Promise<void> {
   const prefix = keyOf(call);
   const asked = Number(call.query.get("limit") ?? LIST_LIMIT);
@@ -119,7 +121,7 @@ export async function listKeys(backend: Backend, { call, context, caller }: Admi
   let cancellation: Error | undefined;
   context.onCancel((reason) => (cancellation = reason));
   const encode = (page: Parameters<typeof unpack>[0], isLast: boolean): Buffer => {
-    // The right may have ended while the page was read.
+    // Permission may have been revoked while the page was read.
     if (cancellation !== undefined) throw cancellation;
     text += unpack(page)
       .map((kv) => JSON.stringify(shownKeyValue(kv)))
@@ -128,7 +130,7 @@ export async function listKeys(backend: Backend, { call, context, caller }: Admi
     text = ",";
     return piece;
   };
-  // An eventual read is enough, because the node has just answered at this revision.
+  // An eventual read suffices, because the node has just served this revision.
   const pages = await listed.run(async () => {
     const found = await backend.range(prefixRange(prefix, { limit, revision }), "eventual", undefined, caller);
     if (found.isWhole) call.respond(200, JSON_TYPE, encode(found.first, true));
@@ -138,8 +140,8 @@ export async function listKeys(backend: Backend, { call, context, caller }: Admi
   try {
     call.begin(200, JSON_TYPE);
     const pieces = pages.read(encode)[Symbol.asyncIterator]();
-    // The values may be large. So a page is read and sent at a time, as fast as the client takes
-    // it. Nothing else is kept in memory while the client reads.
+    // Values may be large, so read and send one page at a time, at the client's pace. Nothing else
+    // is retained while the client reads.
     const writeNext = async (): Promise<boolean> => {
       if (cancellation !== undefined) return false;
       const piece = await pieces.next();
@@ -154,16 +156,16 @@ export async function listKeys(backend: Backend, { call, context, caller }: Admi
   }
 }
 
-/** Answers a PUT. */
+/** Handles a PUT. */
 export async function putKey(client: Client, call: HttpCall): Promise<void> {
   const ttlMs = call.query.get("ttlMs");
   const { revision } = await client.put(keyOf(call), call.body, ttlMs === null ? {} : { ttlMs: Number(ttlMs) });
   call.respond(200, { ...JSON_TYPE, etag: `"${revision}"` }, json({ revision }));
 }
 
-/** Answers with a stream of events. If the right to read ends, the last event says so. */
+/** Responds with an event stream. If read permission is lost, the last event reports it. */
 export async function watchKeys(backend: Backend, { call, context, caller }: Admitted): Promise<void> {
-  // A browser that was cut off sends the last revision that it has seen.
+  // A reconnecting browser sends the last revision that it saw.
   const seen = call.header("last-event-id") ?? "";
   const from = call.query.get("revision");
   const fromRevision = /^\d+$/.test(seen) ? Number(seen) + 1 : from === null ? undefined : Number(from);
@@ -174,10 +176,11 @@ export async function watchKeys(backend: Backend, { call, context, caller }: Adm
     stop();
   });
   if (fromRevision !== undefined) await checkHistory(backend.client, fromRevision);
-  // While another answer of this connection is being sent, the watch would only collect events.
+  // While an earlier response on this connection is being sent, the watch would only accumulate
+  // events.
   await call.drained();
   if (cancellation !== undefined) throw cancellation;
-  // The caller's own client counts the watch for its limits.
+  // Use the caller's own client, so that the watch counts against its limits.
   const watched = backend.clientOf(caller).watch(targetOf(call), {
     prevKv: call.query.has("prevKv"),
     progressMs: PROGRESS_MS,
@@ -201,22 +204,21 @@ export async function watchKeys(backend: Backend, { call, context, caller }: Adm
 }
 
 /**
- * Rejects with COMPACTED if the watch cannot begin at this revision. The status of the answer must
- * say so. After a stream that has ended, a browser tries again for ever. After status 410 it does
- * not.
+ * Rejects with COMPACTED if the watch cannot start at this revision. This must show in the response
+ * status, because a browser reconnects forever after a stream ends, but not after status 410.
  */
 async function checkHistory(client: Client, fromRevision: number): Promise<void> {
   try {
     await client.get(ANY_KEY, { revision: fromRevision, consistency: "eventual" });
   } catch (error) {
-    // The watch may begin at the next revision, which is still to come.
+    // The watch may start at the next revision, which does not exist yet.
     if (!EngineError.is(error, "FUTURE_REVISION")) throw error;
   }
 }
 
 /**
- * Writes the events of one revision. The last event has the revision as its id. So a client that
- * continues misses nothing. It gets events twice only if it was cut off within a revision.
+ * Formats the events of one revision. The last event carries the revision as its ID, so a resuming
+ * client misses nothing, and sees duplicates only if it was disconnected mid-revision.
  */
 function eventsOf(batch: WatchBatch): string {
   if (batch.kind !== "events")

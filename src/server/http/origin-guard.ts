@@ -1,29 +1,29 @@
 /**
- * Refuses HTTP requests that a foreign web page makes a browser send. A browser says where a
- * request comes from in the headers Origin and Sec-Fetch-Site. A page may also make its own name
- * resolve to this machine. Then the Host header has that foreign name.
+ * Rejects HTTP requests that a cross-origin page makes a browser send (CSRF). Browsers identify a
+ * request's source in the Origin and Sec-Fetch-Site headers. A page may also point its own name at
+ * this machine (DNS rebinding), in which case the Host header carries that name.
  */
 import { isIP } from "node:net";
 import type { HttpCall } from "./http-call.ts";
 
-/** In `allowedHosts` and `allowedOrigins`, this allows all. */
+/** Wildcard for `allowedHosts` and `allowedOrigins`. */
 const ANY = "*";
 
 /**
- * Matches names that nobody can register in the public DNS, so that no foreign page has one: those
- * without a dot, such as node1, and those that end as names of private networks do.
+ * Matches names that cannot be registered in public DNS, and so cannot belong to an outside page:
+ * dotless names such as node1, and names with a private-network suffix.
  */
 const PRIVATE_NAME = /^[^.]+$|\.(?:localhost|local|internal|test|svc|home\.arpa)$/;
 
-/** The names that are allowed besides addresses and private names. */
+/** Names allowed in addition to IP addresses and private names. */
 export interface GuardOptions {
   readonly allowedHosts: readonly string[];
   readonly allowedOrigins: readonly string[];
-  /** Returns URLs of this server. Their hosts are allowed. */
+  /** Returns this server's URLs, whose hosts are allowed. */
   readonly advertised: () => readonly string[];
 }
 
-/** Returns the reason why a request is refused, or undefined if it is accepted. */
+/** Returns why a request is rejected, or undefined if it is accepted. */
 export function refusalOf(
   call: Pick<HttpCall, "host" | "isSecure" | "header">,
   options: GuardOptions,
@@ -32,8 +32,8 @@ export function refusalOf(
   // HTTP/1.0 needs no Host header, and HAProxy's health checks send none. Browsers always do.
   if (host === undefined && call.host !== "")
     return { status: 400, reason: "the Host header must be a host, or a host and a port" };
-  // Under TLS the browser has compared the name with the certificate. So a page whose own name
-  // resolves to this machine gets no connection.
+  // With TLS, the browser has verified the name against the certificate, so a DNS rebinding page
+  // cannot connect.
   if (!call.isSecure && host !== undefined && !isOwnHost(host, options))
     return {
       status: 421,
@@ -52,8 +52,8 @@ export function refusalOf(
 }
 
 /**
- * Tells whether a request comes from a page of this very origin, from the address bar, or from a
- * client that is no browser. Another port of the same host is another origin.
+ * Returns whether a request comes from a same-origin page, the address bar, or a non-browser
+ * client. Another port on the same host is a different origin.
  */
 export function isFromOwnPage(call: Pick<HttpCall, "host" | "isSecure" | "header">): boolean {
   const site = call.header("sec-fetch-site");
@@ -61,16 +61,16 @@ export function isFromOwnPage(call: Pick<HttpCall, "host" | "isSecure" | "header
   const origin = call.header("origin");
   if (origin === undefined) return true;
   const host = call.host.toLowerCase();
-  // A proxy that ends TLS passes requests of an https origin on in clear text.
+  // A TLS-terminating proxy forwards requests from an https origin in plaintext.
   return origin === `https://${host}` || (!call.isSecure && origin === `http://${host}`);
 }
 
-/** Matches an IPv6 address in brackets, an IPv4 address or a name, and then perhaps a port. */
+/** Matches a bracketed IPv6 address, an IPv4 address or a name, with an optional port. */
 const HOST = /^(?:\[([0-9a-f:.]+)(?:%[\w.~-]+)?\]|([a-z0-9._-]+))(?::\d{0,5})?$/;
 
 /**
- * Returns the host of a Host header, without port and brackets. Returns undefined for other texts,
- * because the end of an invalid text must not make it an allowed one.
+ * Returns the host of a Host header, without port or brackets. Returns undefined for a malformed
+ * value, so that its suffix cannot make it pass as an allowed host.
  */
 function hostName(text: string): string | undefined {
   const [, address, name] = HOST.exec(text.toLowerCase()) ?? [];

@@ -1,38 +1,38 @@
 /**
- * The requests that a client of HTTP/1.1 sends without waiting for the answers. node:http would
- * begin all of them at once, however slowly the client reads. So only a few run at a time. The
- * others wait, and nothing more is read from the connection meanwhile.
+ * Backpressure for pipelined HTTP/1.1 requests. node:http would start them all immediately, however
+ * slowly the client reads. Here only a few run concurrently, and the connection is paused while the
+ * others are queued.
  */
 import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import type { BodyBudget } from "./body-budget.ts";
 
-/** The number of requests of one connection that may run at a time. */
+/** Maximum number of concurrent requests per connection. */
 const RUNNING_MAX = 64;
-/** The memory that a waiting request is expected to take. */
+/** Estimated memory cost of a queued request. */
 const WAITING_BYTES = 4_096;
 /**
- * While requests wait, nothing tells that the client is gone. So the connection ends if no answer
- * was completed for this long.
+ * A disconnect goes unnoticed while requests are queued, so the connection is closed if no response
+ * completes within this time.
  */
 const WAITING_MS_MAX = 60_000;
 
-/** Each connection has one. */
+/** The request pipeline of one connection. */
 export class Pipeline {
   readonly #socket: Socket;
   readonly #bodies: BodyBudget;
-  /** The answers that are not completely sent. */
+  /** Responses that have not been fully sent. */
   readonly #running = new Set<ServerResponse>();
   #waiting: { readonly response: ServerResponse; readonly run: () => void }[] = [];
   #timer: NodeJS.Timeout | undefined;
 
-  /** Waiting requests take their memory from `bodies`. */
+  /** Queued requests are charged to `bodies`. */
   constructor(socket: Socket, bodies: BodyBudget) {
     this.#socket = socket;
     this.#bodies = bodies;
-    // Each running call may listen for the end of the connection.
+    // Each running call may listen for the connection to close.
     socket.setMaxListeners(socket.getMaxListeners() + RUNNING_MAX);
-    // Reading the body of a running request makes node:http read the connection, too.
+    // Reading a running request's body makes node:http resume the connection.
     socket.on("resume", () => {
       if (this.#waiting.length > 0) socket.pause();
     });
@@ -44,8 +44,8 @@ export class Pipeline {
   }
 
   /**
-   * Runs a request at once, or when enough others are answered. If there is no memory for another
-   * waiting request, the connection ends.
+   * Runs a request now, or once enough others have completed. Closes the connection if there is no
+   * budget to queue it.
    */
   add(response: ServerResponse, run: () => void): void {
     if (this.#socket.destroyed) return;
@@ -82,8 +82,8 @@ export class Pipeline {
   }
 
   /**
-   * When a connection ends, node:http tells only the first of the waiting answers. The others must
-   * be told here, or their memory would never be released.
+   * When a connection closes, node:http notifies only the first pending response. Notify the others
+   * here, or their memory would leak.
    */
   #tellOthers(): void {
     for (const response of this.#running) response.destroy().emit("close");

@@ -1,6 +1,6 @@
 /**
- * The routes for monitoring: /health as etcd's clients know it, /livez, /readyz and /version.
- * Liveness depends on this node alone. Readiness depends on a majority.
+ * Monitoring routes: the etcd-compatible /health, /livez, /readyz and /version. Liveness depends
+ * only on this node, and readiness on a quorum.
  */
 import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 import type { Backend } from "../../api/backend.ts";
@@ -10,26 +10,27 @@ import { EngineError } from "../../errors.ts";
 const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 const PROBE_KEY = Uint8Array.from(Buffer.from("health"));
 
-/** Returns the reason why a check fails, or undefined if it does not. */
+/** Returns why a check fails, or undefined if it passes. */
 type Check = (backend: Backend) => Promise<string | undefined> | string | undefined;
 
 const CHECKS: Readonly<Record<string, Check>> = {
   data_corruption: (backend) => (backend.node.corrupt ? "data or files are corrupt" : undefined),
   serializable_read: (backend) => (backend.node.live ? undefined : backend.node.reasons.join(", ")),
   linearizable_read: (backend) => linearizableRead(backend),
-  // Our learners serve every call. But one that replaces a lost voter is starting until it votes.
+  // Our learners serve every call, but one that replaces a lost voter counts as starting until it
+  // is a voter.
   non_learner: (backend) => backend.node.reasons.find((reason) => reason.startsWith("starting")),
 };
 
 const LIVE = ["serializable_read"];
 const READY = ["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
 
-/** Answers /version. */
+/** Serves /version. */
 export function answerVersion(call: HttpCall): void {
   call.respond(200, JSON_TYPE, JSON.stringify({ etcdserver: ETCD_VERSION, etcdcluster: ETCD_VERSION, storage: ETCD_VERSION }));
 }
 
-/** Answers /health. */
+/** Serves /health. */
 export async function answerHealth(backend: Backend, call: HttpCall): Promise<void> {
   const { query } = call;
   const excluded = query.getAll("exclude");
@@ -48,7 +49,7 @@ async function unhealthy(backend: Backend, isLocal: boolean, excluded: readonly 
   return failure === undefined ? "" : `RANGE ERROR:${failure}`;
 }
 
-/** Does one read that a majority has to confirm. Returns the reason if it fails. */
+/** Performs one read that a quorum must confirm. Returns the reason if it fails. */
 function linearizableRead(backend: Backend): Promise<string | undefined> {
   return new Promise((resolve) => {
     try {
@@ -63,7 +64,7 @@ function linearizableRead(backend: Backend): Promise<string | undefined> {
   });
 }
 
-/** Answers /livez and /readyz, and a single check below them. */
+/** Serves /livez, /readyz and the individual checks below them. */
 export async function answerChecks(backend: Backend, call: HttpCall): Promise<void> {
   const [, root, name] = call.path.split("/");
   const all = root === "livez" ? LIVE : READY;

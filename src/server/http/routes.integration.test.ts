@@ -1,4 +1,4 @@
-/** Tests who may use which path of plain HTTP, and the ways in which a token comes in. */
+/** Tests who may use each HTTP route, and the ways to supply a token. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import type { IncomingMessage } from "node:http";
@@ -23,7 +23,7 @@ async function statusOf(address: string, request: string, headers: Headers = {},
   return answer.status;
 }
 
-/** The statuses for nobody, a bad token, bob, ann and root. */
+/** The statuses for no credentials, an invalid token, bob, ann and root. */
 const EXPECTED: Readonly<Record<string, string>> = {
   "PUT /kv/a/1": "401 401 403 200 200",
   "PUT /kv/z": "401 401 403 403 200",
@@ -50,7 +50,7 @@ const EXPECTED: Readonly<Record<string, string>> = {
   "POST /logout": "200 200 200 200 200",
 };
 
-test("Every route answers every kind of user as its rule says", SOON, async (context) => {
+test("every route enforces its rule for every kind of user", SOON, async (context) => {
   const { address, server } = await startWithUsers(context, { http: { metrics: "root" } });
   const tokens = ["junk", ...(await Promise.all(["bob", "ann", "root"].map((name) => tokenOf(address, name))))];
   const users = [{}, ...tokens.map((token) => ({ authorization: `Bearer ${token}` }))];
@@ -71,7 +71,7 @@ test("Every route answers every kind of user as its rule says", SOON, async (con
   assert.match(await (await fetch(`http://${address}/kv/a/1`)).text(), /auth is on: get a token from/);
 });
 
-test("The gateway takes tokens from etcd's headers, and refuses as etcd does", SOON, async (context) => {
+test("the gateway reads tokens from etcd's headers and rejects requests as etcd does", SOON, async (context) => {
   const { address } = await startWithUsers(context);
   const token = await tokenOf(address, "ann");
   const ask = async (path: string, request: object, headers: Headers = {}): Promise<readonly [number, any]> => {
@@ -109,7 +109,7 @@ test("The gateway takes tokens from etcd's headers, and refuses as etcd does", S
   assert.equal(await statusOf(address, "GET /metrics"), 200);
 });
 
-test("A body has a bound on its requests, and a WebSocket that waits for its token loses none", SOON, async (context) => {
+test("the number of requests in a body is limited, and a WebSocket awaiting its token loses none", SOON, async (context) => {
   const { address } = await startWithUsers(context);
   const flood = await fetch(`http://${address}/v3/watch`, {
     method: "POST",
@@ -121,13 +121,13 @@ test("A body has a bound on its requests, and a WebSocket that waits for its tok
   const socket = new WebSocket(`ws://${address}/v3/lease/keepalive`, ["Bearer", await tokenOf(address, "ann")]);
   context.after(() => socket.terminate());
   await once(socket, "open");
-  // The handler takes only some hundred at a time, so the connection is paused again and again.
+  // The handler takes only a few hundred at a time, so the connection is paused repeatedly.
   for (let i = 0; i < 30; i++) socket.send(`{"ID":"1"${" ".repeat(200)}}`.repeat(100));
   let answers = 0;
   await new Promise((resolve) => socket.on("message", () => ++answers === 3_000 && resolve(undefined)));
 });
 
-test("A stream of events ends with the reason when its right ends, before any later event", SOON, async (context) => {
+test("an event stream ends with the reason when its permission is revoked, before any later event", SOON, async (context) => {
   const { address, engine } = await startWithUsers(context);
   const open = (headers: Headers = {}): Promise<Response> => fetch(`http://${address}/kv/a/?prefix&watch`, { headers });
   await engine.auth.setLimits({ user: "ann" }, { watchesMax: 1 });
@@ -149,9 +149,9 @@ test("A stream of events ends with the reason when its right ends, before any la
   assert.match(await anonymous.text(), /event: error\ndata: .*"code":"UNAUTHENTICATED"/);
 });
 
-test("A long list is cut off when its right ends", SOON, async (context) => {
+test("a long list is cut off when its permission is revoked", SOON, async (context) => {
   const { address, engine } = await startWithUsers(context);
-  // This is more than the sockets hold while nobody reads.
+  // More than the socket buffers can hold unread.
   await Promise.all(Array.from({ length: 200 }, (_, i) => engine.put(`a/${1_000 + i}`, "v".repeat(150_000))));
   const list = await fetch(`http://${address}/kv/a/?prefix`, { headers: { authorization: await tokenOf(address, "ann") } });
   await engine.auth.revokeRole("ann", "team");
@@ -159,7 +159,7 @@ test("A long list is cut off when its right ends", SOON, async (context) => {
   assert.ok(said.includes("a/1000") && !said.includes("a/1199") && !said.endsWith("]}\n"));
 });
 
-test("A cookie counts for the server's own pages alone, even if all origins are allowed", SOON, async (context) => {
+test("a cookie is honored only for the server's own pages, even if all origins are allowed", SOON, async (context) => {
   const { address } = await startWithUsers(context, { http: { allowedOrigins: ["*"] } });
   const body = JSON.stringify({ name: "ann", password: "ann" });
   const answer = await fetch(`http://${address}/login`, { method: "POST", body });
@@ -176,14 +176,14 @@ test("A cookie counts for the server's own pages alone, even if all origins are 
   assert.equal(await statusOf(address, "POST /login", {}, JSON.stringify({ name: "ann", password: "bob" })), 401);
   assert.equal(await statusOf(address, "POST /login", {}, `${body}${" ".repeat(5_000)}`), 400);
 
-  // Over HTTP/2 each cookie may have a field of its own.
+  // Over HTTP/2, each cookie may have its own header field.
   const session = connect(`http://${address}`);
   const [head] = await once(session.request({ ":path": "/kv/a/1", cookie: ["other=1", cookie] as never }).resume(), "response");
   session.destroy();
   assert.equal(head[":status"], 200);
 });
 
-test("Over TLS a certificate names the user on every path, except for a foreign page", SOON, async (context) => {
+test("over TLS, a certificate identifies the user on every route, except for a foreign page", SOON, async (context) => {
   const authority = certificateFor("authority", "authority");
   const tls = { ...certificateFor("server", "server", authority), ca: authority.cert };
   const { address, engine } = await startServed(context, {

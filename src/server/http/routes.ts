@@ -1,7 +1,7 @@
 /**
- * All paths of plain HTTP, in one table. A route does not compile without the rule by which it is
- * judged. The guard of the gRPC methods applies these rules too. The paths of the JSON gateway are
- * those methods, and have their rules in api/auth/rules.ts.
+ * The routing table for plain HTTP. A route does not compile without an authorization rule, which
+ * is enforced by the same guard as for gRPC methods. JSON gateway paths map to those methods, whose
+ * rules are in api/auth/rules.ts.
  */
 import { FewAtATime, Guard, NEEDS_ADMIN, NEEDS_NOTHING, NEEDS_USER } from "../../api/index.ts";
 import type { Backend, Caller, Rule, ServedMethod } from "../../api/index.ts";
@@ -16,10 +16,10 @@ import { deleteKeys, getKey, isList, isWatch, listKeys, needsOfKeys, putKey, wat
 import { answerChecks, answerHealth, answerVersion } from "./probes.ts";
 
 const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
-/** The number of pages of lists that are read and written at a time. */
+/** Maximum number of list pages being read and written concurrently. */
 const LISTED_MAX = 4;
 
-/** The routes are made of these parts. */
+/** Dependencies of the routes. */
 export interface RouteParts {
   readonly backend: Backend;
   readonly logins: Logins;
@@ -28,17 +28,17 @@ export interface RouteParts {
   readonly metricsAccess: MetricsAccess;
 }
 
-/** One line of the table. */
+/** An entry in the routing table. */
 export interface Route {
   /** The name in the audit log. */
   readonly operation: string;
   readonly path: RegExp;
-  /** GET stands for HEAD too. */
+  /** GET also matches HEAD. */
   readonly method: "GET" | "PUT" | "POST" | "DELETE";
-  /** Chooses among routes of the same path and method. The first that fits is taken. */
+  /** Selects among routes with the same path and method. The first match wins. */
   readonly when?: (call: HttpCall) => boolean;
   readonly rule: Rule<HttpCall>;
-  /** The listeners for metrics serve this route too. */
+  /** Whether the metrics listeners also serve this route. */
   readonly isMonitoring?: true;
   answer(admitted: Admitted): Promise<void> | void;
 }
@@ -51,13 +51,13 @@ const METRICS_RULES: Readonly<Record<MetricsAccess, Rule<HttpCall>>> = {
   root: { judging: "write", needs: () => NEEDS_ADMIN },
 };
 
-/** Returns the table. */
+/** Builds the routing table. */
 function tableOf({ backend, logins, methods, metrics, metricsAccess }: RouteParts): readonly Route[] {
-  // This limits the pages in memory, because a page may be six times larger as JSON.
+  // Limits the pages in memory, because a page can be six times larger as JSON.
   const listed = new FewAtATime(LISTED_MAX);
   const authenticate = methods.find(({ method }) => method.path === "/etcdserverpb.Auth/Authenticate")!;
   const held: Rule<HttpCall> = { judging: "held", needs: needsOfKeys("read") };
-  // The caller's own client judges these calls once more, where they take effect.
+  // The caller's own client authorizes these calls again where they take effect.
   const read: Rule<HttpCall> = { judging: "write", needs: needsOfKeys("read") };
   const write: Rule<HttpCall> = { judging: "write", needs: needsOfKeys("write") };
   const probe = { method: "GET", rule: OPEN, isMonitoring: true } as const;
@@ -100,10 +100,10 @@ function tableOf({ backend, logins, methods, metrics, metricsAccess }: RoutePart
   ];
 }
 
-/** The routes of one front end, each behind its guard. */
+/** The routes of one server thread, each behind its guard. */
 export class Routes {
   readonly table: readonly (Route & { readonly guard: Guard })[];
-  /** The requests whose handlers have come to their end. */
+  /** Requests whose handlers ran to completion. */
   readonly #answered = new WeakSet<HttpCall>();
 
   constructor(parts: RouteParts) {
@@ -121,7 +121,7 @@ export class Routes {
     return this.table.some((route) => route.rule.judging !== "open" && route.path.test(path));
   }
 
-  /** Answers a request. Rejects with the error that must be its answer. */
+  /** Handles a request. Rejects with the error to respond with. */
   async answer(call: HttpCall, { isMonitoring = false }: { readonly isMonitoring?: boolean } = {}): Promise<void> {
     const atPath = this.table.filter((route) => route.path.test(call.path) && (!isMonitoring || route.isMonitoring === true));
     if (atPath.length === 0) return call.respond(404, TEXT, "Not Found\n");
@@ -131,7 +131,7 @@ export class Routes {
     try {
       await route.guard.serve(call, new GuardedCall(call));
     } catch (error) {
-      // A stream has told its client itself why it has ended.
+      // A stream has already reported to its client why it ended.
       if (!this.#answered.has(call)) throw error;
     }
   }

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { UnsentAnswer, UnsentAnswers } from "./unsent-answers.ts";
 
-test("when too many bytes are unsent, the connection with the most of them ends, and the others continue", () => {
+test("when too many bytes are unsent, the connection with the most is closed and the others continue", () => {
   const all = new UnsentAnswers(100);
   const cut: string[] = [];
   const make = (name: string): UnsentAnswer => new UnsentAnswer(all, () => cut.push(name));
@@ -13,7 +13,7 @@ test("when too many bytes are unsent, the connection with the most of them ends,
   assert.deepEqual(cut, []);
   late.add(1);
   assert.deepEqual([cut, all.bytes], [["large"], 41]);
-  // The bytes were already released when the connection was cut. They must not be released twice.
+  // The bytes were already released when the connection was closed, and must not be released twice.
   large.taken(60);
   small.taken();
   late.taken(31);

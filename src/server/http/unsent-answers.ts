@@ -1,14 +1,14 @@
 /**
- * Counts the bytes of answers that clients of HTTP/1.1 and WebSockets have not read. node:http and
- * ws keep everything that they are given in memory. When all clients together leave too much, the
- * connection that leaves the most is ended.
+ * Accounts for response bytes that HTTP/1.1 and WebSocket clients have not read, which node:http
+ * and ws buffer without limit. When the total exceeds the budget, the connection with the largest
+ * backlog is closed.
  */
 
-/** The share of one connection or one answer. */
+/** The backlog of one connection or response. */
 export class UnsentAnswer {
   bytes = 0;
   readonly #all: UnsentAnswers;
-  /** Ends the connection. */
+  /** Closes the connection. */
   readonly cut: () => void;
 
   constructor(all: UnsentAnswers, cut: () => void) {
@@ -21,13 +21,13 @@ export class UnsentAnswer {
     this.#all.change(this, bytes);
   }
 
-  /** Must be called when bytes were sent, or will never be sent. */
+  /** Must be called when bytes have been sent or discarded. */
   taken(bytes: number = this.bytes): void {
     this.#all.change(this, -Math.min(bytes, this.bytes));
   }
 }
 
-/** The unread answers of one front end. */
+/** The unread responses of one server thread. */
 export class UnsentAnswers {
   readonly bytesMax: number;
   bytes = 0;

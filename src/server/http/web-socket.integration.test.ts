@@ -1,4 +1,4 @@
-/** Tests WebSockets on the gateway's paths, with the client of another package. */
+/** Tests WebSockets on the gateway's paths with a third-party client. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { request as httpRequest } from "node:http";
@@ -38,7 +38,7 @@ class Talk {
   }
 }
 
-void test("A WebSocket at /v3/watch can have several watches, ask for their progress and cancel them", async (context) => {
+void test("a WebSocket at /v3/watch can create several watches, request progress and cancel them", async (context) => {
   const { address, engine } = await startServed(context);
   const talk = new Talk(context, `ws://${address}/v3/watch`);
   await once(talk.socket, "open");
@@ -64,7 +64,7 @@ void test("A WebSocket at /v3/watch can have several watches, ask for their prog
   assert.equal(code, 1005);
 });
 
-void test("A WebSocket at any other path of the gateway gets one answer, which may be an error", async (context) => {
+void test("a WebSocket at any other gateway path gets one response, which may be an error", async (context) => {
   const { address } = await startServed(context);
   const put = new Talk(context, `ws://${address}/v3/kv/put`, { protocols: ["Bearer", "some.token"] });
   await once(put.socket, "open");
@@ -78,7 +78,7 @@ void test("A WebSocket at any other path of the gateway gets one answer, which m
   await once(wrong.socket, "close");
 });
 
-void test("A WebSocket is refused to clients whose requests would be refused, and at unknown paths", async (context) => {
+void test("a WebSocket is rejected at unknown paths and for clients whose requests would be rejected", async (context) => {
   const { address } = await startServed(context);
   const statusOf = async (path: string, options: ClientOptions = {}): Promise<number> => {
     const { socket } = new Talk(context, `ws://${address}${path}`, options);
@@ -91,7 +91,7 @@ void test("A WebSocket is refused to clients whose requests would be refused, an
   assert.equal(await statusOf("/v3/nothing"), 404);
 });
 
-void test("A server that stops tells the clients of WebSockets and of plain HTTP streams, and ends both properly", async (context) => {
+void test("a stopping server notifies WebSocket and HTTP stream clients and closes both cleanly", async (context) => {
   const { address, server } = await startServed(context);
   const talk = new Talk(context, `ws://${address}/v3/watch`);
   await once(talk.socket, "open");
@@ -101,7 +101,7 @@ void test("A server that stops tells the clients of WebSockets and of plain HTTP
   const stopped = server.close({ timeoutMs: 10_000 });
   assert.equal((await talk.next()).error.code, 14);
   assert.equal(((await closed) as [number])[0], 1000);
-  // text() would reject if the server cut the stream off.
+  // text() would reject if the server aborted the stream.
   const lines = (await response.text()).trim().split("\n");
   assert.deepEqual(
     lines.map((line) => Object.keys(JSON.parse(line) as object)),
@@ -110,7 +110,7 @@ void test("A server that stops tells the clients of WebSockets and of plain HTTP
   await stopped;
 });
 
-void test("A request that offers to change to HTTP/2 is answered over HTTP/1.1, with its body", async (context) => {
+void test("a request that offers an HTTP/2 upgrade is served over HTTP/1.1, with its body", async (context) => {
   const { address } = await startServed(context);
   const [host, port] = address.split(":");
   const headers = { connection: "Upgrade, HTTP2-Settings", upgrade: "h2c", "http2-settings": "AAMAAABkAAQAoAAAAAIAAAAA" };

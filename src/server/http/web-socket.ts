@@ -1,7 +1,7 @@
 /**
- * WebSockets on the gateway's paths, as etcd has them. Each message from the client is a request in
- * JSON, and each message to the client is a line of the answer. So a client that only knows HTTP
- * can have several watches on one connection, ask for their progress and cancel them.
+ * WebSockets on the gateway's paths, as in etcd. Each client message is a JSON request, and each
+ * server message is one line of the response. This lets an HTTP-only client multiplex watches on
+ * one connection, request their progress and cancel them.
  */
 import type { IncomingMessage, Server } from "node:http";
 import type { Duplex } from "node:stream";
@@ -11,34 +11,29 @@ import { Http1Head, type HttpCall } from "./http-call.ts";
 import loadWs from "./load-ws.cts";
 import { UnsentAnswer, type UnsentAnswers } from "./unsent-answers.ts";
 
-/** When this many bytes wait for the client, write() tells the caller to wait. */
+/** High-water mark of buffered bytes, at which write() signals backpressure. */
 const WAITING_BYTES_HIGH = 65_536;
-/** The size of the largest request. Incomplete requests are kept in memory for each connection. */
+/** Maximum request size. Each connection buffers its incomplete request in memory. */
 const MESSAGE_BYTES_MAX = 32_768;
-/**
- * A client that disappears without closing its connection is noticed after about twice this time.
- */
+/** Ping interval. A client that vanishes without closing is detected after about twice this time. */
 const PING_MS = 30_000;
-/** WebSocket's code for a normal end. */
+/** The WebSocket close code for normal closure. */
 const CLOSE_NORMAL = 1_000;
-/** Headers that are removed when a request for another protocol is answered over HTTP/1.1. */
+/** Headers stripped when an upgrade is declined and the request is served over HTTP/1.1. */
 const UPGRADE_HEADERS: ReadonlySet<string> = new Set(["upgrade", "connection", "http2-settings"]);
 
 const NEWLINE = 10;
 
-/**
- * Returns the bytes of a text. Bytes are not copied, because long answers would fill the memory
- * with copies.
- */
+/** Encodes a string. Bytes pass through, because copies of large responses would fill memory. */
 function bytesOf(part: string | Uint8Array): Uint8Array {
   return typeof part === "string" ? Buffer.from(part) : part;
 }
 
-/** Takes requests to change to another protocol from a server of node:http. */
+/** Accepts upgrade requests from a node:http server. */
 export class WebSockets {
   #server: WebSocketServer | undefined;
 
-  /** Opens the WebSocket, or answers with an error. */
+  /** Opens the WebSocket, or responds with an error. */
   open(
     request: IncomingMessage,
     socket: Duplex,
@@ -60,8 +55,8 @@ function createWebSocketServer(): WebSocketServer {
     noServer: true,
     clientTracking: false,
     maxPayload: MESSAGE_BYTES_MAX,
-    // Browsers can send a token only as a protocol with this name, and expect the name in the
-    // answer.
+    // Browsers can send a token only under this subprotocol, and expect its name echoed in the
+    // response.
     handleProtocols: (protocols) => (protocols.has("Bearer") ? "Bearer" : false),
   });
 }
@@ -71,9 +66,9 @@ export function isWebSocket({ headers }: IncomingMessage): boolean {
 }
 
 /**
- * Serves a request that offers to change to HTTP/2 over HTTP/1.1. Java's client sends such
- * requests. Node has already given up the connection, and has not read the body. So the server gets
- * the connection again, and the request without the offer.
+ * Serves a request that offers an upgrade to HTTP/2, as Java's client does, over HTTP/1.1. Node.js
+ * has already released the connection without reading the body, so it is handed back to the server
+ * with the request replayed minus the offer.
  */
 export function declineUpgrade(server: Server, request: IncomingMessage, socket: Duplex, head: Buffer): void {
   let text = `${request.method} ${request.url} HTTP/${request.httpVersion}\r\n`;
@@ -96,7 +91,7 @@ function limitFrames(webSocket: WebSocket, socket: Duplex, ticket: Ticket): void
   webSocket.on("ping", () => charge(TICKET_ITEM_BYTES));
 }
 
-/** Ends a connection whose client does not answer a ping. */
+/** Terminates a connection whose client does not respond to a ping. */
 function watchOver(webSocket: WebSocket): void {
   let isHeard = true;
   const timer = setInterval(() => {
@@ -107,11 +102,11 @@ function watchOver(webSocket: WebSocket): void {
   timer.unref();
   webSocket.on("pong", () => (isHeard = true));
   webSocket.on("close", () => clearInterval(timer));
-  // After an error the WebSocket closes by itself.
+  // The WebSocket closes automatically after an error.
   webSocket.on("error", () => {});
 }
 
-/** A WebSocket as a call of the gateway. */
+/** Adapts a WebSocket to a gateway call. */
 export class WebSocketCall extends Http1Head implements HttpCall {
   override readonly method = "POST";
   /** The request, for methods that take a single one. */
@@ -120,14 +115,14 @@ export class WebSocketCall extends Http1Head implements HttpCall {
   onMessage: ((text: string) => void) | undefined;
   readonly #webSocket: WebSocket;
   readonly #unsent: UnsentAnswer;
-  /** It is true while a message is incomplete. The next write continues it. */
+  /** Whether a message is unfinished, so that the next write continues it. */
   #isAmid = false;
   #drained: (() => void)[] = [];
 
   constructor(webSocket: WebSocket, request: IncomingMessage, answers: UnsentAnswers) {
     super(request);
     this.#webSocket = webSocket;
-    // A client that keeps asking without reading the answers loses its connection.
+    // A client that keeps sending requests without reading the responses is disconnected.
     this.#unsent = new UnsentAnswer(answers, () => webSocket.terminate());
     webSocket.on("message", (data) => this.onMessage?.(String(data)));
     webSocket.on("close", () => {
@@ -143,7 +138,7 @@ export class WebSocketCall extends Http1Head implements HttpCall {
 
   begin(): void {}
 
-  /** With false, no more is read from the connection. What was read already still arrives. */
+  /** Pauses or resumes reading. Messages that were already read are still delivered. */
   setReading(isReading: boolean): void {
     if (isReading !== this.#webSocket.isPaused) return;
     if (isReading) this.#webSocket.resume();
@@ -191,6 +186,6 @@ export class WebSocketCall extends Http1Head implements HttpCall {
     this.#webSocket.once("close", callback);
   }
 
-  /** A WebSocket closes both sides together. */
+  /** A WebSocket cannot be half-closed. */
   onHalfClosed(): void {}
 }

@@ -1,8 +1,7 @@
 /**
- * An application that serves its engine to hostile clients again and again. The engine ends in
- * another way each time. The arguments are the first seed and the number of rounds. The application
- * does not handle rejections or exceptions of the server. So any that the server leaves unhandled
- * ends it with an error.
+ * An application that repeatedly serves its engine to hostile clients, stopping the engine a
+ * different way each time. Its arguments are the first seed and the number of rounds. It installs
+ * no rejection or exception handlers, so anything that the server leaves unhandled crashes it.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -61,7 +60,7 @@ async function survive(seed: number): Promise<void> {
   rmSync(directory, { recursive: true, force: true });
 }
 
-/** Waits until nothing is left of the clients that have gone. */
+/** Waits until the disconnected clients have left nothing behind. */
 async function forgotten(engine: Engine): Promise<void> {
   const inspect = async (): Promise<number> => {
     try {

@@ -1,6 +1,6 @@
 /**
- * The rows of the matrix in docs/compatibility.md, by RPC and option. Each row asks a server, and
- * its answer is compared with etcd's answer.
+ * The rows of the matrix in docs/compatibility.md, by RPC and option. Each row queries a server,
+ * and the response is compared with etcd's.
  */
 import { messageToJson } from "../../api/codec/json-codec.ts";
 import type { MessageInit } from "../../api/schema/messages.ts";
@@ -10,25 +10,22 @@ import { bytes, comparable, type WireClient } from "./wire.ts";
 import { listenTo } from "../../rpc/test/streams.ts";
 import { until } from "../../host/test/until.ts";
 
-/**
- * One row. The rows are asked in order, with the same data. So each may need the results of earlier
- * rows.
- */
+/** One row. Rows run in order on the same data, so each may depend on earlier ones. */
 export interface Row {
   readonly service: ServiceName;
   readonly method: string;
   readonly option: string;
   readonly ask: (client: WireClient) => Promise<unknown>;
-  /** Why the answer differs from that of etcd 3.4. */
+  /** Why the response differs from etcd 3.4's. */
   readonly differs?: string;
-  /** Why etcd 3.4 is not asked: its answer would change the results of later rows. */
+  /** Why etcd 3.4 is not queried: doing so would change the results of later rows. */
   readonly notAsked?: string;
 }
 
 const rows: Row[] = [];
 type More = Pick<Row, "differs" | "notAsked">;
 
-/** Adds a row with a unary call. `seen` returns the part of the answer that is compared. */
+/** Adds a row for a unary call. `seen` selects the part of the response to compare. */
 function unary(
   service: ServiceName,
   method: string,
@@ -40,7 +37,7 @@ function unary(
   rows.push({ service, method, option, ask: async (client) => seen(await client.outcome(service, method, request)), ...rest });
 }
 
-/** Adds a row with a stream of answers. */
+/** Adds a row for a server-streaming call. */
 function streamed(
   service: ServiceName,
   method: string,
@@ -74,9 +71,9 @@ async function answersOf(
 type WatchRequest = MessageInit<"etcdserverpb.WatchRequest">;
 
 /**
- * Adds a row with watches. It sends the requests, then makes the writes, and compares the first
- * `count` answers on the stream. `answersBefore` says how many answers must have come before each
- * next request. Default: one for each watch.
+ * Adds a row for watches: sends the requests, makes the writes, and compares the first `count`
+ * responses. `answersBefore` gives the number of responses to await before each subsequent request.
+ * Default: one per watch.
  */
 function watched(
   option: string,
@@ -120,7 +117,7 @@ const [a, b, c, p, q] = ["a", "b", "c", "p/", "p0"].map(bytes) as [Uint8Array, U
 const LEASE = "0000000000000011";
 const NO_LEASE = "00000000000000ff";
 
-/** Returns the names of the fields. */
+/** Returns the field names. */
 const fields = (outcome: unknown): unknown =>
   typeof outcome === "object" && outcome !== null ? Object.keys(outcome).toSorted() : outcome;
 const withoutHeader = (outcome: unknown): unknown => (typeof outcome === "object" ? { ...outcome, header: undefined } : outcome);
@@ -210,7 +207,7 @@ const compare = (one: MessageInit<"etcdserverpb.Compare">): MessageInit<"etcdser
   success: [{ request_txn: txnOfResults(one) }],
   failure: [{ request_txn: txnOfResults(one) }],
 });
-/** Returns a transaction whose answer shows the result of each of the four comparisons. */
+/** Returns a transaction whose response shows the result of each of the four comparisons. */
 function txnOfResults(one: MessageInit<"etcdserverpb.Compare">): MessageInit<"etcdserverpb.TxnRequest"> {
   return { success: [0, 1, 2, 3].map((result) => ({ request_txn: { compare: [{ ...one, result }] } })) };
 }
@@ -408,7 +405,7 @@ rows.push({
   service: "etcdserverpb.Maintenance",
   method: "Snapshot",
   option: "",
-  // The content of a snapshot differs from server to server.
+  // Snapshot contents differ between servers.
   ask: async (client) => {
     const parts = (await answersOf(client, {
       service: "etcdserverpb.Maintenance",
@@ -466,5 +463,5 @@ function shapeOfMembers(outcome: unknown): unknown {
   return members?.map(({ name, peerURLs, clientURLs }) => [name, peerURLs?.length, clientURLs?.length]) ?? outcome;
 }
 
-/** All rows, in the order in which they are asked. */
+/** All rows, in execution order. */
 export const ROWS: readonly Row[] = rows;

@@ -1,13 +1,13 @@
 /**
- * The pairs of servers that are compared. One pair is a real etcd and this server in the same
- * process. The others are processes that can be stopped, with one or more members.
+ * The server pairs for differential tests. One pairs a real etcd with this server running
+ * in-process. The others are stoppable processes with one or more members.
  */
 import type { Pair } from "./differential-run.ts";
 import { startEtcd, Servers } from "./servers.ts";
 import { Side, type SideOptions } from "./differential-side.ts";
 import { ETCDS, startServed, WireClient, type Ending, type Etcd } from "./wire.ts";
 
-/** Remembers what was started for a pair. It is ended in the opposite order. */
+/** Tracks what was started for a pair and stops it in reverse order. */
 class Endings implements Ending {
   readonly #ends: (() => unknown)[] = [];
 
@@ -34,8 +34,8 @@ function pairOf(endings: Endings, sides: Omit<Pair, "close">): Pair {
 }
 
 /**
- * Opens a new etcd, and this server in this process with its data in memory. `clientOf` creates the
- * client of this server.
+ * Opens a fresh etcd and an in-process, in-memory instance of this server. `clientOf` creates the
+ * client for this server.
  */
 export async function openPair(
   { version, program }: Etcd = ETCDS[0]!,
@@ -53,8 +53,8 @@ export async function openPair(
 }
 
 /**
- * Opens new processes with their data on the disk. `controlOf` returns how the processes of this
- * server are stopped and started.
+ * Opens fresh on-disk processes. `controlOf` returns the controls for stopping and starting this
+ * server's processes.
  */
 export async function openProcesses(
   members: number,

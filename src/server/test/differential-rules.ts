@@ -1,8 +1,7 @@
 /**
- * The cases in which this server deliberately answers differently than an etcd, each with its
- * reason. Either another version of etcd does the same, or etcd has a fault there, or this server
- * promises more. A step that a rule leaves out is sent to neither server. An outcome that a rule
- * allows may differ.
+ * The cases in which this server deliberately differs from etcd, each with its reason: another etcd
+ * version behaves the same way, etcd has a bug, or this server guarantees more. A step that a rule
+ * excludes is sent to neither server. An outcome that a rule allows may differ.
  */
 import { isDeepStrictEqual } from "node:util";
 import { isOpenEnd } from "../../api/intervals.ts";
@@ -13,39 +12,36 @@ import type { Etcd } from "./wire.ts";
 type Txn = MessageInit<"etcdserverpb.TxnRequest">;
 type Op = MessageInit<"etcdserverpb.RequestOp">;
 
-/**
- * Describes the situation before a step is taken. The revisions of the step are already numbers.
- */
+/** The state before a step is taken. The step's revisions are already resolved to numbers. */
 export interface Situation {
-  /** Tells whether a watch of the stream begins after the newest revision. */
+  /** Returns whether a watch on the stream starts after the latest revision. */
   readonly hasFutureWatch: (stream: number) => boolean;
-  /** Tells whether a watch of the stream has ended because its history is gone. */
+  /** Returns whether a watch on the stream was canceled by compaction. */
   readonly hasCompactedWatch: (stream: number) => boolean;
-  /** The first revision that is not compacted, and the newest revision. */
+  /** The oldest uncompacted revision and the latest revision. */
   readonly oldest: number;
   readonly newest: number;
-  /** It is true if the servers may be stopped and started. */
+  /** Whether the servers can be stopped and started. */
   readonly canStop: boolean;
-  /** It is true if the step unlocks a key that exists, and does not have the lease of its name. */
+  /** Whether the step unlocks an existing key whose lease does not match its name. */
   readonly unlocksOtherKey: boolean;
 }
 
 /**
- * One deliberate difference. A rule without functions only describes a difference that is allowed
+ * One deliberate difference. A rule without functions only documents a difference that is allowed
  * elsewhere.
  */
 export interface Rule {
   readonly what: string;
   readonly why: string;
-  /** The version of etcd to which the rule applies. Undefined means all. */
+  /** The etcd version that the rule applies to. Undefined means all. */
   readonly only?: Etcd["version"];
-  /** Returns true if the step must not be taken. */
+  /** Returns whether the step must be skipped. */
   readonly leavesOut?: (step: Step, situation: Situation) => boolean;
-  /** Returns true if the two outcomes may differ in this way. */
+  /** Returns whether the two outcomes may differ in this way. */
   readonly allows?: (step: Step, theirs: unknown, ours: unknown) => boolean;
 }
 
-/** All rules. */
 export const RULES: readonly Rule[] = [
   {
     what: "a put of a key that a deletion to the last key covers, in the same branch",
@@ -137,7 +133,7 @@ export const RULES: readonly Rule[] = [
   },
 ];
 
-/** The errors of a call that names something that does not exist. */
+/** Errors for a call that refers to something that does not exist. */
 const NOT_FOUND: readonly string[] = [
   "3 etcdserver: key not found",
   "5 etcdserver: requested lease not found",
@@ -151,8 +147,8 @@ interface Kv {
 }
 
 /**
- * Removes the leases of keys without a value. Either only the keys were asked for, or the value is
- * empty.
+ * Strips the leases of keys without a value, whether because only keys were requested or because
+ * the value is empty.
  */
 function withoutLeasesOfKeys(outcome: unknown): unknown {
   return JSON.parse(JSON.stringify(outcome), (name: string, value: unknown) =>
@@ -160,7 +156,7 @@ function withoutLeasesOfKeys(outcome: unknown): unknown {
   );
 }
 
-/** Sorts the kvs in the answers by key. */
+/** Sorts the kvs in the responses by key. */
 function inOrderOfKeys(outcome: unknown): unknown {
   return JSON.parse(JSON.stringify(outcome), (name: string, value: unknown) =>
     name === "kvs" ? (value as Kv[]).toSorted((one, other) => (one.key < other.key ? -1 : 1)) : value,
@@ -170,8 +166,8 @@ function inOrderOfKeys(outcome: unknown): unknown {
 const SORTED_BY = ["key", "version", "create_revision", "mod_revision", "value"] as const;
 
 /**
- * Compares only the field by which the answer is sorted. With a limit, etcd does not say which of
- * several equal kvs it leaves out.
+ * Compares only the sort field, because with a limit etcd does not specify which of several equal
+ * kvs it omits.
  */
 function isSortedAlike(step: Step & { readonly kind: "call" }, theirs: unknown, ours: unknown): boolean {
   const { limit, sort_target: target, keys_only: isKeysOnly } = step.request as MessageInit<"etcdserverpb.RangeRequest">;

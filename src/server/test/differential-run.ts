@@ -1,6 +1,6 @@
 /**
- * Runs one sequence of steps on two new servers and finds the first difference. It can also shorten
- * a sequence in which it found one.
+ * Runs a step sequence on two fresh servers and finds the first difference. Can also shrink a
+ * failing sequence.
  */
 import { isDeepStrictEqual } from "node:util";
 import { RULES, type Rule, type Situation } from "./differential-rules.ts";
@@ -11,22 +11,22 @@ import { until } from "../../host/test/until.ts";
 
 /** The first difference between two servers. */
 export interface Difference {
-  /** The number of steps that were taken, including the one that differs. */
+  /** Number of steps taken, including the one that differs. */
   readonly steps: number;
   readonly step: Step;
   readonly theirs: unknown;
   readonly ours: unknown;
 }
 
-/** Two new servers. */
+/** Two fresh servers. */
 export interface Pair {
   readonly theirs: Side;
   readonly ours: Side;
-  /** The version of the etcd. */
+  /** The etcd version. */
   readonly version: Etcd["version"];
-  /** The number of members of each side. */
+  /** Number of members on each side. */
   readonly members: number;
-  /** It is true if the servers are processes that can be stopped and started. */
+  /** Whether the servers are processes that can be stopped and started. */
   readonly canStop: boolean;
   close(): Promise<void>;
 }
@@ -34,8 +34,8 @@ export interface Pair {
 const TELLING_MS_MAX = 1_500;
 
 /**
- * Returns the first difference, if there is one. `used` counts which rules were needed, and how
- * often servers were stopped, started or asked to lead.
+ * Returns the first difference, if any. `used` counts the rules that were needed, and how often
+ * servers were stopped, started or made leader.
  */
 export async function compare(
   open: () => Promise<Pair>,
@@ -53,7 +53,7 @@ export async function compare(
 class Comparison {
   readonly #pair: Pair;
   readonly #used: Map<string, number>;
-  /** The rules for this version of etcd. */
+  /** The rules for this etcd version. */
   readonly #rules: readonly Rule[];
   readonly #compacted = new Set<number>();
   #revision = 1;
@@ -100,7 +100,7 @@ class Comparison {
     let step = resolve(template, this.#revision) as Step;
     if (ours.isVain(step)) return undefined;
     if (this.#rules.some((rule) => this.#applies(rule.what, rule.leavesOut?.(step, situation())))) return undefined;
-    // A step that ends a watch or asks for its progress is taken when both servers have sent all
+    // Before canceling a watch or requesting progress, wait until both servers have sent all
     // events. Otherwise the order could differ.
     const isCompaction = step.kind === "call" && step.method === "Compact";
     if (isCompaction || (step.kind !== "call" && step.kind !== "recipe" && step.kind !== "keepAlive")) {
@@ -124,14 +124,14 @@ class Comparison {
     return applies === true;
   }
 
-  /** Waits until the watches of both servers have got all events, and compares these. */
+  /** Waits until both servers' watches have received all events, then compares them. */
   async #settle(step: Step): Promise<Omit<Difference, "steps"> | undefined> {
     const { theirs, ours } = this.#pair;
     const revisions = await Promise.all([theirs.putSentinel(), ours.putSentinel()]);
     if (revisions[0] !== revisions[1]) return { step, theirs: revisions[0], ours: revisions[1] };
     this.#revision = revisions[0];
     await Promise.all([theirs.toldUpTo(revisions[0]), ours.toldUpTo(revisions[0])]);
-    // Watches that began in the past may still be getting events.
+    // Watches that started in the past may still be catching up.
     const told = (): readonly [ReadonlyMap<string, unknown>, ReadonlyMap<string, unknown>] => [
       theirs.told(this.#compacted),
       ours.told(this.#compacted),
@@ -156,8 +156,8 @@ function firstDifference(told: unknown, other: unknown): object {
 }
 
 /**
- * Removes what differs from run to run: the remaining time of a lease, the order of its keys, and
- * ids that were given at random.
+ * Strips what varies between runs: a lease's remaining TTL, the order of its keys, and randomly
+ * assigned IDs.
  */
 function withoutTime(outcome: unknown): unknown {
   if (typeof outcome !== "object" || outcome === null || Array.isArray(outcome)) return outcome;
@@ -179,7 +179,7 @@ function revisionOf(outcome: unknown): number {
   return Number((outcome as { readonly header?: { readonly revision?: string } } | undefined)?.header?.revision ?? 0);
 }
 
-/** Shortens a sequence that shows a difference, within the given time. */
+/** Shrinks a sequence that shows a difference, within the given time. */
 export async function shrink(
   open: () => Promise<Pair>,
   steps: readonly Step[],
@@ -190,7 +190,7 @@ export async function shrink(
   let best = steps.slice(0, found.steps);
   let difference = found;
   for (let size = Math.ceil(best.length / 2); ; size = Math.ceil(size / 2)) {
-    // The last step shows the difference, so it stays.
+    // Keep the last step, which shows the difference.
     for (let from = Math.max(0, best.length - 1 - size); from >= 0; from -= size) {
       if (performance.now() > endMs) return { steps: best, difference };
       const shorter = [...best.slice(0, from), ...best.slice(from + size, best.length - 1), best.at(-1)!];
@@ -205,7 +205,7 @@ export async function shrink(
   }
 }
 
-/** Describes a difference as text. */
+/** Formats a difference as text. */
 export function describe(seed: number, steps: readonly Step[], difference: Difference): string {
   const lines = steps.map((step, i) => `  ${i + 1}. ${show(step)}`);
   return [

@@ -1,6 +1,6 @@
 /**
- * Plays scenes with a real etcd and with this server. They test what a sequence of single steps
- * cannot, such as waiting and many requests at once.
+ * Runs scenarios against a real etcd and this server, covering what single-step sequences cannot,
+ * such as waiting and concurrent requests.
  */
 import assert from "node:assert/strict";
 import { messageToJson } from "../../api/codec/json-codec.ts";
@@ -8,13 +8,10 @@ import { startEtcd } from "./servers.ts";
 import { bytes, comparable, ETCDS, startServed, WireClient, type Ending } from "./wire.ts";
 import { listenTo } from "../../rpc/test/streams.ts";
 
-/** Returns the id of a lease or a watch for a number. */
+/** Converts a number to a lease or watch ID. */
 export const id = (n: number): string => n.toString(16).padStart(16, "0");
 
-/**
- * Plays a scene with this server, and with a new etcd of each installed version. All must answer
- * the same.
- */
+/** Runs a scenario against this server and a fresh etcd of each installed version. All results must match. */
 export async function playBefore(
   context: Ending,
   scene: (client: WireClient, whose: "theirs" | "ours") => Promise<unknown>,
@@ -25,7 +22,7 @@ export async function playBefore(
   for (const [i, { version }] of ETCDS.entries()) assert.deepEqual({ version, said: actual }, { version, said: expected[i] });
 }
 
-/** Collects all events of all keys as JSON, in their order. */
+/** Collects the events for all keys as JSON, in order. */
 export function eventsOf(client: WireClient): { readonly told: unknown[]; readonly revisions: number[]; close(): void } {
   const told: unknown[] = [];
   const revisions: number[] = [];
@@ -42,7 +39,7 @@ export function eventsOf(client: WireClient): { readonly told: unknown[]; readon
   return { told, revisions, close: () => call.cancel() };
 }
 
-/** Resolves when there are this many keys under the prefix. */
+/** Resolves when there are `count` keys under the prefix. */
 export async function keysUnder(client: WireClient, prefix: string, count: number): Promise<void> {
   const range = { key: bytes(`${prefix}/`), range_end: bytes(`${prefix}0`), count_only: true };
   const endMs = performance.now() + 10_000;

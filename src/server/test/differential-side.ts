@@ -1,6 +1,6 @@
 /**
- * One of the two sides that are compared: a server, or a cluster of servers. It takes steps, and
- * collects what its watches are sent.
+ * One side of a differential test: a server or a cluster. It executes steps and collects what its
+ * watches receive.
  */
 import { messageToJson } from "../../api/codec/json-codec.ts";
 import type { ProtoMessage, MessageInit } from "../../api/schema/messages.ts";
@@ -12,20 +12,19 @@ import { bytes, comparable, type WireClient } from "./wire.ts";
 import { listenTo } from "../../rpc/test/streams.ts";
 import { until } from "../../host/test/until.ts";
 
-/** Time for an election, and for the calls that fail until it is over. */
+/** Allows for an election and the calls that fail during it. */
 const READY_MS_MAX = 40_000;
 const NOBODYS_LEASE = "00000000000000bb";
 
-/** A side starts with these options. */
 export interface SideOptions {
-  /** It is true if all events of one revision must come in one response. */
+  /** Whether all events of a revision must arrive in one response. */
   readonly isStrict: boolean;
   readonly members?: number;
-  /** How the servers are stopped and started, if that is possible. */
+  /** Controls for stopping and starting the servers, if possible. */
   readonly servers?: Pick<Servers, "start" | "stop">;
 }
 
-/** A connection to one member, and the stream on which leases are renewed. */
+/** A connection to one member, and its lease keep-alive stream. */
 interface Connection {
   readonly client: WireClient;
   readonly keepAlive: ClientCall<
@@ -41,11 +40,9 @@ export class Side {
   readonly #options: SideOptions;
   readonly #connections: (Connection | undefined)[];
   readonly #streams: readonly Stream[];
-  /**
-   * It is true if a watch was made that begins in the past and may still be getting old events.
-   */
+  /** Whether a watch that starts in the past may still be catching up. */
   #isCatchingUp = false;
-  /** The revision of the last put of the sentinel key. That put shows how far the watches are. */
+  /** Revision of the last put to the sentinel key, which shows how far the watches have progressed. */
   #sentinelRevision = 0;
 
   constructor(connect: (member: number) => WireClient, options: SideOptions) {
@@ -56,7 +53,7 @@ export class Side {
     this.#streams = Array.from({ length: STREAMS }, (_, i) => new Stream(i % members, isStrict));
   }
 
-  /** Opens the streams. Each has a watch of the sentinel key. */
+  /** Opens the streams, each with a watch on the sentinel key. */
   async start(): Promise<void> {
     this.#connections.forEach((_, member) => this.#open(member));
     await this.#ready();
@@ -80,7 +77,7 @@ export class Side {
     for (const connection of this.#connections) connection?.keepAlive.cancel();
   }
 
-  /** Returns the connection to this member, or to the next one that runs. */
+  /** Returns the connection to the given member, or to the next running one. */
   #connection(member: number = 0): Connection {
     for (let i = 0; i < this.#connections.length; i++) {
       const found = this.#connections[(member + i) % this.#connections.length];
@@ -89,8 +86,8 @@ export class Side {
     throw new Error("no member is running");
   }
 
-  /** Takes a step and returns its outcome. The revisions of the step must be numbers. */
-  /** Tells whether the key of an Unlock exists, and has another lease than its name says. */
+  /** Executes a step and returns its outcome. The step's revisions must be resolved to numbers. */
+  /** Returns whether an Unlock's key exists with a lease that does not match its name. */
   async isOtherKey(unlock: Step & { readonly kind: "call" | "recipe" }): Promise<boolean> {
     const { key } = unlock.request as { readonly key: Uint8Array };
     const [kv] = (await this.#connection(unlock.member).client.call("etcdserverpb.KV", "Range", { key })).kvs;
@@ -119,7 +116,7 @@ export class Side {
         const before = stream.cancels;
         const isAnswered = stream.live.has(step.watchId);
         stream.cancel(step.watchId);
-        // Cancelling an unknown watch is not answered, so there is nothing to wait for.
+        // Canceling an unknown watch gets no response, so there is nothing to wait for.
         if (isAnswered) await until(() => stream.cancels > before);
         return undefined;
       }
@@ -151,17 +148,14 @@ export class Side {
     await until(() => stream.answers.length === before + creates.length);
     const ids = stream.answers.slice(before);
     ids.forEach((id, i) => {
-      // The watch may already be cancelled.
+      // The watch may already be canceled.
       const isOver = (stream.told.get(id)?.at(-1) as { what?: { canceled?: boolean } } | undefined)?.what?.canceled === true;
       if (!isOver) stream.onCreated(id, creates[i]!);
     });
     return ids;
   }
 
-  /**
-   * Tells whether the step makes no sense at this moment, because a member is stopped or because it
-   * runs.
-   */
+  /** Returns whether the step is inapplicable right now because a member is stopped or already running. */
   isVain(step: Step): boolean {
     switch (step.kind) {
       case "watch":
@@ -169,7 +163,7 @@ export class Side {
       case "progress":
         return !this.#streams[step.stream]!.isOpen;
       case "stop":
-        // The other members must be a majority.
+        // The remaining members must form a quorum.
         return this.#connections.length > 1 && this.#connections.some((connection) => connection === undefined);
       case "start":
         return this.#connections[step.member] !== undefined;
@@ -186,7 +180,7 @@ export class Side {
     await this.#options.servers!.stop(member, signal);
     await this.#connections[member]!.client.rpc.close();
     this.#connections[member] = undefined;
-    // A server that is alone is started again at once.
+    // A single server is restarted immediately.
     if (this.#connections.length === 1) await this.#start(member);
     else await this.#ready();
   }
@@ -208,7 +202,7 @@ export class Side {
     const endMs = performance.now() + READY_MS_MAX;
     for (;;) {
       const outcomes: string[] = [];
-      // Members that do not lead refuse the call.
+      // Non-leaders reject the call.
       for (const connection of this.#connections) {
         if (connection === undefined) continue;
         // oxlint-disable-next-line no-await-in-loop -- one after another
@@ -223,9 +217,7 @@ export class Side {
     }
   }
 
-  /**
-   * Waits until every running member can read and knows of leases. This does not change the data.
-   */
+  /** Waits until every running member can serve reads and lease lookups. Does not change the data. */
   async #ready(): Promise<void> {
     const endMs = performance.now() + READY_MS_MAX;
     for (const connection of this.#connections) {
@@ -239,10 +231,7 @@ export class Side {
     }
   }
 
-  /**
-   * Waits until all members have applied everything that was answered. Then each of them reads the
-   * same.
-   */
+  /** Waits until all members have applied everything acknowledged, so that they all read the same data. */
   async #level(): Promise<void> {
     if (this.#connections.length === 1) return;
     const request = { key: SENTINEL, count_only: true };
@@ -258,16 +247,16 @@ export class Side {
   }
 
   /**
-   * Resolves when every stream has got the sentinel's event of this revision, and the watches that
-   * began in the past have caught up.
+   * Resolves when every stream has received the sentinel event at this revision, and watches that
+   * started in the past have caught up.
    */
   async toldUpTo(revision: number): Promise<void> {
     const open = this.#streams.filter(({ isOpen }) => isOpen);
     await until(() => open.every(({ sentinel }) => sentinel >= revision));
     if (!this.#isCatchingUp) return;
     this.#isCatchingUp = false;
-    // Etcd sends old events to all such watches together, from time to time. When a new watch that
-    // begins in the past has got its event, the earlier ones have too.
+    // etcd periodically sends old events to all such watches together, so once a new historical
+    // watch has its event, the earlier ones do too.
     const members = new Set(open.map(({ member }) => member));
     await Promise.all(Array.from(members, (member) => this.#barrier(this.#connections[member]!.client, revision)));
   }
@@ -286,10 +275,10 @@ export class Side {
   }
 
   /**
-   * Returns what the watches were sent. Deletions at compacted revisions are left out, because etcd
-   * 3.4 loses them when it compacts there. The previous values at these revisions are left out too.
-   * This server sends them with the first revision that is kept. Etcd sends them only if it does so
-   * before it compacts.
+   * Returns what the watches received. Deletions at compaction revisions are omitted, because etcd
+   * 3.4 loses them when it compacts there. So are the previous values at those revisions: this
+   * server sends them with the first retained revision, but etcd only if it sends them before
+   * compacting.
    */
   told(compacted: ReadonlySet<number>): ReadonlyMap<string, readonly unknown[]> {
     const all = new Map<string, readonly unknown[]>();
@@ -307,15 +296,12 @@ export class Side {
     return all;
   }
 
-  /** Returns the faults that no server may have. */
+  /** Returns violations that are not allowed on any server. */
   faults(): readonly string[] {
     return this.#streams.flatMap(({ faults }) => faults);
   }
 
-  /**
-   * Puts the sentinel key and returns the revision. The event of this put is the last on all
-   * streams.
-   */
+  /** Puts the sentinel key and returns the revision. Its event is the last on every stream. */
   async putSentinel(): Promise<number> {
     const { header } = await this.#connection().client.call("etcdserverpb.KV", "Put", { key: SENTINEL, value: bytes("x") });
     this.#sentinelRevision = header!.revision;
@@ -331,12 +317,12 @@ export class Side {
   }
 }
 
-/** Tells whether a member may answer the call without asking the others. */
+/** Returns whether a member may serve the call without consulting the others. */
 function isLocal(step: Step & { readonly kind: "call" | "recipe" }): boolean {
   return step.service === "etcdserverpb.Lease" || JSON.stringify(step.request).includes('"serializable":true');
 }
 
-/** Returns why a member cannot do its work, or "" if it can. */
+/** Returns why a member is not ready, or "" if it is. */
 async function readiness(client: WireClient): Promise<string> {
   try {
     await client.call("etcdserverpb.KV", "Range", { key: SENTINEL, count_only: true }, { timeoutMs: 5_000 });

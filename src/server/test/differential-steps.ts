@@ -1,14 +1,13 @@
 /**
- * Random sequences of requests for a comparison of two servers. They are made from a seed and are
- * plain data, so a sequence can be shortened and run again. Revisions are relative to the newest
- * one at the time of the step. So a shortened sequence still asks for the past, the present and the
- * future.
+ * Seeded random request sequences for differential tests. They are plain data, so a sequence can be
+ * shrunk and replayed. Revisions are relative to the latest one at the time of the step, so a
+ * shrunk sequence still refers to the past, present and future.
  */
 import type { MessageInit, MessageName } from "../../api/schema/messages.ts";
 import type { StopSignal } from "./servers.ts";
 import { bytes } from "./wire.ts";
 
-/** A revision that is this many revisions before the newest. A negative number means the future. */
+/** A revision this far before the latest. Negative means the future. */
 export class Back {
   readonly revisions: number;
 
@@ -31,17 +30,14 @@ export type Template<T> = T extends Uint8Array
 type Form<Name extends MessageName> = Template<MessageInit<Name>>;
 
 /**
- * An action on the servers. A server that is alone is started again at once after it was stopped.
- * In a cluster, only one member is stopped at a time.
+ * A fault or leadership change. A single server is restarted immediately after it is stopped. In a
+ * cluster, only one member is stopped at a time.
  */
 export type Disturbance =
   | { readonly kind: "stop"; readonly member: number; readonly signal: StopSignal }
   | { readonly kind: "start" | "moveLeader"; readonly member: number };
 
-/**
- * `member` is the member that is asked. If it is stopped, the next one that runs is asked. Default:
- * the first.
- */
+/** `member` is the member to query, or the next running one if it is stopped. Default: the first. */
 export type Step =
   | {
       readonly kind: "call";
@@ -60,7 +56,7 @@ export type Step =
   | { readonly kind: "keepAlive"; readonly ID: string; readonly member?: number }
   | Disturbance
   /**
-   * Creates several watches at once. `settled` says whether both servers must answer with the same
+   * Creates several watches at once. `settled` is whether both servers must respond with the same
    * revision.
    */
   | {
@@ -72,7 +68,7 @@ export type Step =
   | { readonly kind: "cancel"; readonly stream: number; readonly watchId: string }
   | { readonly kind: "progress"; readonly stream: number };
 
-/** A small generator of random numbers. The same seed gives the same numbers. */
+/** A small seeded random number generator. */
 export class Dice {
   #state: number;
 
@@ -129,7 +125,7 @@ class Maker {
   }
 
   #key(): Uint8Array {
-    // The empty key is refused, so it is used only from time to time.
+    // The empty key is rejected, so use it only occasionally.
     return this.#dice.chance(2) ? EMPTY : this.#dice.of(KEYS);
   }
 
@@ -179,7 +175,7 @@ class Maker {
   }
 
   #deletion(): Form<"etcdserverpb.DeleteRangeRequest"> {
-    // A deletion of all keys is rare, because the rest of the sequence would find no data.
+    // Rarely delete all keys, because the rest of the sequence would find no data.
     const end = this.#dice.chance(65) ? EMPTY : this.#end();
     return {
       key: this.#key(),
@@ -206,7 +202,7 @@ class Maker {
       { lease: this.#dice.chance(30) ? NO_LEASE : this.#lease() },
     ];
     return {
-      // Unknown values are used from time to time.
+      // Occasionally use unknown enum values.
       result: this.#dice.chance(2) ? 7 : this.#dice.below(4),
       target: this.#dice.chance(1) ? 9 : target,
       key: this.#key(),
@@ -224,7 +220,7 @@ class Maker {
     return this.#dice.chance(10) ? {} : { request_range: this.#range() };
   }
 
-  /** Returns a transaction with about as many operations as allowed, or with one too many. */
+  /** Returns a transaction with about the maximum number of operations, or one too many. */
   #largeTxn(): Form<"etcdserverpb.TxnRequest"> {
     const gets = (count: number): Form<"etcdserverpb.RequestOp">[] =>
       Array.from({ length: count }, () => ({ request_range: { key: KEYS[0]! } }));
@@ -262,7 +258,7 @@ class Maker {
   }
 
   #recipe(): Step {
-    // Each lease has its own name, so no call has to wait for another holder.
+    // Each lease has its own name, so no call waits for another holder.
     const index = this.#dice.below(LEASES.length);
     const lease = this.#dice.chance(5) ? NOBODYS_LEASE : LEASES[index]!;
     const suffix = BigInt.asIntN(64, BigInt(`0x${LEASES[index]!}`)).toString(16);
@@ -306,8 +302,8 @@ class Maker {
         physical: this.#dice.chance(30),
       });
     if (roll < 790) {
-      // A lease that expires would do so at a different moment on each server. So the times are
-      // long, or are refused.
+      // A lease would expire at a different moment on each server, so TTLs are either long or
+      // rejected.
       return lease("LeaseGrant", { ID: this.#dice.of(LEASES), TTL: this.#dice.of([600, 601, 9_000_000_000, 9_000_000_001]) });
     }
     if (roll < 805) return lease("LeaseRevoke", { ID: this.#lease() });
@@ -333,15 +329,15 @@ class Maker {
   }
 }
 
-/** Returns the sequence of a seed. */
+/** Returns the sequence for a seed. */
 export function makeSteps(seed: number, count: number): Step[] {
   const maker = new Maker(seed);
   return Array.from({ length: count }, () => maker.step());
 }
 
 /**
- * Returns the same sequence for a cluster. The members are asked at random, and some are stopped,
- * started or asked to lead from time to time. With one member, that one is stopped.
+ * Returns the same sequence for a cluster. Members are queried at random, and occasionally stopped,
+ * started or made leader. With a single member, that one is stopped.
  */
 export function makeDisturbedSteps(seed: number, count: number, members: number): Step[] {
   const dice = new Dice(seed ^ 0x5eed);
@@ -363,7 +359,7 @@ function makeDisturbance(dice: Dice, members: number): Disturbance {
   return roll < 75 ? { kind: "start", member } : { kind: "moveLeader", member };
 }
 
-/** Returns the request of a step, with its revisions as numbers. */
+/** Resolves a step's relative revisions to numbers. */
 export function resolve(template: unknown, revision: number): unknown {
   if (template instanceof Back) return revision - template.revisions;
   if (template instanceof Uint8Array || typeof template !== "object" || template === null) return template;
@@ -371,7 +367,7 @@ export function resolve(template: unknown, revision: number): unknown {
   return Object.fromEntries(Object.entries(template).map(([name, value]) => [name, resolve(value, revision)]));
 }
 
-/** Describes a step in one line. */
+/** Formats a step as one line. */
 export function show(step: unknown): string {
   return JSON.stringify(step, (_, value: unknown) => {
     if (value instanceof Back)

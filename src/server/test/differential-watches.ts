@@ -1,7 +1,7 @@
 /**
- * A stream of watches on one of the two servers that are compared. It collects the events in a form
- * that does not depend on how a server puts them into responses. After its server was stopped, it
- * creates the watches again from where they were, as clients do.
+ * A watch stream on one side of a differential test. It collects events in a form that is
+ * independent of how a server batches them into responses. After a server restart, it recreates the
+ * watches where they left off, as clients do.
  */
 import { messageToJson } from "../../api/codec/json-codec.ts";
 import type { ProtoMessage, MessageInit } from "../../api/schema/messages.ts";
@@ -16,7 +16,7 @@ export type CreateRequest = MessageInit<"etcdserverpb.WatchCreateRequest">;
 /** The key whose event shows that a stream has sent everything before it. */
 export const SENTINEL: Uint8Array = bytes("~sentinel");
 const SENTINEL_ID = "0000000000007777";
-/** The id in responses that belong to no watch. */
+/** The ID in responses that belong to no watch. */
 const NO_WATCH = "ffffffffffffffff";
 
 interface Group {
@@ -28,29 +28,25 @@ interface Group {
 /** The events of one revision, or a response without events. */
 export type Told = Group | { readonly kind: "control"; readonly what: unknown };
 
-/** A stream of watches. It is opened again after its member was started again. */
+/** A watch stream, reopened when its member restarts. */
 export class Stream {
-  /** The member to which the stream belongs. */
+  /** The member that the stream is connected to. */
   readonly member: number;
-  /** Holds what each watch was sent, by its id and in the order of arrival. */
+  /** What each watch has received, by ID and in arrival order. */
   readonly told: Map<string, Told[]> = new Map();
-  /** The ids of the created watches, in the order of the answers. */
+  /** IDs of the created watches, in response order. */
   readonly answers: string[] = [];
-  /** The watches that exist, and the requests that created them. */
+  /** The live watches and the requests that created them. */
   readonly live: Map<string, CreateRequest> = new Map();
   cancels = 0;
-  /**
-   * The number of watches that ended because their history was gone, since the stream was opened.
-   */
+  /** Number of watches canceled by compaction since the stream was opened. */
   compactions = 0;
   progresses = 0;
   sentinel = 0;
-  /** The faults that no stream may have, whatever the other server does. */
+  /** Violations that are not allowed on any stream, regardless of what the other server does. */
   readonly faults: string[] = [];
   readonly #isStrict: boolean;
-  /**
-   * For each request without an answer: true if both servers must answer with the same revision.
-   */
+  /** For each pending request, whether both servers must respond with the same revision. */
   #asked: boolean[] = [];
   #call: ClientCall<MessageInit<"etcdserverpb.WatchRequest">, WatchResponse> | undefined;
   #open: WatchResponse | undefined;
@@ -65,8 +61,8 @@ export class Stream {
   }
 
   /**
-   * Opens the stream, with a watch of the sentinel and with all earlier watches. These continue
-   * after `revision`, or after their last event.
+   * Opens the stream with a sentinel watch and all earlier watches, which resume after `revision`
+   * or after their last event.
    */
   open(client: WireClient, revision: number): void {
     const call = client.stream("etcdserverpb.Watch", "Watch");
@@ -84,8 +80,8 @@ export class Stream {
       },
     });
     this.create({ key: SENTINEL, watch_id: SENTINEL_ID, filters: [1], start_revision: revision === 0 ? 0 : revision + 1 }, true);
-    // The watch with the first id must be created first. A client cannot ask for that id, but the
-    // server gives it to the first watch.
+    // Create the watch with the first ID first. A client cannot request that ID, but the server
+    // assigns it to the first watch.
     const again = [...this.live].toSorted(([one], [other]) => (one < other ? -1 : 1));
     this.live.clear();
     for (const [id, request] of again) {
@@ -96,8 +92,8 @@ export class Stream {
   }
 
   /**
-   * Returns the revision at which a watch continues. Some watches know their progress, as clients
-   * do that are told it. Others know only their last event.
+   * Returns the revision at which a watch resumes. Some watches know their progress, like clients
+   * that receive progress notifications, and others know only their last event.
    */
   #resumesAt(id: string, { start_revision: start = 0 }: CreateRequest, revision: number): number {
     const last = this.told.get(id)?.findLast((one) => one.kind === "events")?.revision;
@@ -105,14 +101,14 @@ export class Stream {
     return Math.max(start as number, (knows ? revision : last) + 1);
   }
 
-  /** Closes the stream, because its member stops or the comparison ends. */
+  /** Closes the stream when its member stops or the comparison ends. */
   close(): void {
     const call = this.#call;
     this.#call = undefined;
     call?.cancel();
   }
 
-  /** `isCertain` says whether both servers answer with the same revision. */
+  /** `isCertain` is whether both servers respond with the same revision. */
   create(request: CreateRequest, isCertain: boolean): void {
     this.#asked.push(isCertain);
     this.#call!.send({ create_request: request });
@@ -172,7 +168,7 @@ export class Stream {
     this.#open = response.fragment ? response : undefined;
   }
 
-  /** Must be called when the watch with this id was created. */
+  /** Must be called once the watch with this ID has been created. */
   onCreated(id: string, request: CreateRequest): void {
     if (id !== NO_WATCH) this.live.set(id, request);
   }

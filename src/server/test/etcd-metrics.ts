@@ -1,14 +1,14 @@
 /**
- * All metrics of etcd 3.4 to 3.7, and what this server has for each. The table in
- * docs/compatibility.md is written from this one.
+ * Every metric of etcd 3.4 to 3.7, and this server's equivalent. The table in docs/compatibility.md
+ * is generated from this one.
  */
 
-/** Metrics with the same explanation. */
+/** Metrics that share an explanation. */
 export interface MetricsRow {
   readonly names: readonly string[];
   /**
-   * Says what this server has in their place, or why it has nothing. Undefined means that it has
-   * them under the same names.
+   * What this server has instead, or why it has nothing. Undefined means that it has them under the
+   * same names.
    */
   readonly instead?: string;
 }
@@ -38,7 +38,6 @@ export const ASKED_FOR: readonly string[] = [
   "process_resident_memory_bytes",
 ];
 
-/** All rows of the table. */
 export const METRICS_ROWS: readonly MetricsRow[] = [
   {
     names: [
@@ -263,7 +262,7 @@ export const METRICS_ROWS: readonly MetricsRow[] = [
   },
 ];
 
-/** Returns the names of the metrics, without the endings that the text format adds. */
+/** Returns the metric names, without the suffixes that the text format adds. */
 export function namesIn(text: string): string[] {
   return [...text.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name!);
 }

@@ -1,37 +1,33 @@
-/** Runs etcdctl, and makes its output for two servers comparable. */
+/** Runs etcdctl and normalizes its output for comparison between servers. */
 import { spawn } from "node:child_process";
 
-/**
- * The exit code of a command, and what it printed: first its standard output, then its standard
- * error.
- */
+/** A command's exit status and output: stdout followed by stderr. */
 export interface Outcome {
   readonly code: number | null;
   readonly out: string;
 }
 
-/** How a command is run. */
 export interface RunOptions {
   readonly input?: string;
-  /** The program, if it is not the system's etcdctl. */
+  /** The binary to run, if not the system's etcdctl. */
   readonly program?: string;
   /** The command is killed once it has printed this. */
   readonly stopWhen?: string;
 }
 
-/** Matches the text that Go prints when a program crashes. */
+/** Matches the stack dump of a crashed Go program. */
 const GO_STACK = /^goroutine \d+ \[/m;
 
 /**
- * Runs etcdctl. Rejects if it crashes, because tests may send other programs only input that they
- * survive.
+ * Runs etcdctl. Rejects if it crashes, because tests may only give other programs input that they
+ * can handle.
  */
 export function etcdctl(address: string, args: readonly string[], options: RunOptions = {}): Promise<Outcome> {
   return new Promise((resolve, reject) => {
     const child = spawn(options.program ?? "etcdctl", ["--endpoints", address, ...args], {
       env: { ...process.env, ETCDCTL_API: "3" },
     });
-    // The order between the two outputs is random, so they are collected separately.
+    // Collect the two streams separately, because their interleaving is nondeterministic.
     const printed = ["", ""];
     [child.stdout, child.stderr].forEach((stream, i) =>
       stream.on("data", (chunk: Buffer) => {
@@ -45,15 +41,15 @@ export function etcdctl(address: string, args: readonly string[], options: RunOp
       if (GO_STACK.test(out)) reject(new Error(`etcdctl itself has crashed, so the test must not use these arguments\n${out}`));
       else resolve({ code, out });
     });
-    // The command may end without reading its input.
+    // The command may exit without reading its input.
     child.stdin.on("error", () => {});
-    // A command that will be killed may keep reading.
+    // Leave stdin open for a command that will be killed.
     if (options.stopWhen === undefined) child.stdin.end(options.input ?? "");
     else child.stdin.write(options.input ?? "");
   });
 }
 
-/** Removes what differs from run to run and from server to server. */
+/** Strips what varies between runs and servers. */
 export function comparable({ code, out }: Outcome): Outcome {
   const plain = out
     .replaceAll(/127\.0\.0\.1:\d+/g, "ADDRESS")
@@ -66,9 +62,9 @@ export function comparable({ code, out }: Outcome): Outcome {
   return { code, out: plain };
 }
 
-/** Does the same for tables, and for the ids of leases and members that the servers chose. */
+/** Does the same for tables and for server-assigned lease and member IDs. */
 export function withoutNames({ code, out }: Outcome): Outcome {
-  // The output is read as Latin-1, so the sign of microseconds is two characters.
+  // The output is read as Latin-1, so the micro sign is two characters.
   const plain = out
     .replaceAll(/^http:\/\//gm, "")
     .replaceAll(/"took":"[^"]+"/g, '"took":"TIME"')

@@ -1,9 +1,8 @@
 /**
- * An application that may have few files open. It reads orders from its standard input, and answers
- * each with a line. The order "fill" writes more than one file of the log can hold. "starve" does
- * the same while the application has as many files open as it may. It closes them when no write was
- * acknowledged for a while. Its first line is the address of its server. Its argument is the data
- * directory.
+ * An application with a low open-file limit. Its argument is the data directory, and its first
+ * output line is its server's address. It then reads commands from stdin and replies to each with a
+ * line. "fill" writes more than one log file can hold. "starve" does the same while holding every
+ * available descriptor, and releases them once no write has been acknowledged for a while.
  */
 import { closeSync, openSync } from "node:fs";
 import { createInterface } from "node:readline";
@@ -28,8 +27,8 @@ function hoard(): void {
 }
 
 /**
- * Fills the log while no descriptor is free, until the node waits for one. The result also says if
- * the node did not have to wait.
+ * Fills the log with no free descriptor until the node waits for one. The result also reports if
+ * the node never had to wait.
  */
 async function starve(): Promise<string> {
   hoard();
@@ -42,7 +41,7 @@ async function starve(): Promise<string> {
   return hoarded.length === 0 ? outcome : `${outcome} and needed no file`;
 }
 
-/** Overwrites one key, so that almost only the log grows. */
+/** Overwrites one key, so that little but the log grows. */
 async function fill(): Promise<string> {
   const failures = new Set<string>();
   acknowledgedAt = performance.now();
@@ -50,7 +49,7 @@ async function fill(): Promise<string> {
     // oxlint-disable-next-line no-await-in-loop -- one after another
     await engine.put("k", VALUE, { timeoutMs: 60_000 }).catch((error: unknown) => failures.add(String(error)));
     acknowledgedAt = performance.now();
-    // The node may have closed a file since the last time, and would use that descriptor again.
+    // The node may have closed a file since last time, and would reuse that descriptor.
     if (hoarded.length > 0) hoard();
   }
   return `${engine.state.kind} ${[...failures].join("; ")}`;

@@ -1,7 +1,6 @@
 /**
- * Clients that do what ordinary clients never do. They call any method with any request, many at a
- * time, and leave at any moment. A seed decides what each of them does. Only the timing depends on
- * the machine.
+ * Hostile clients that call any method with any request, many at a time, and disconnect at any
+ * moment. A seed determines what each does. Only the timing depends on the machine.
  */
 import { connect } from "node:net";
 import { Client as GrpcJsClient, credentials, Metadata } from "@grpc/grpc-js";
@@ -12,13 +11,13 @@ import { gatewayPathsOf, methodRows, type MethodRow } from "../../api/schema/ser
 import { RpcClient, type ClientCall, type Method } from "../../rpc/index.ts";
 import type { SimRandom } from "../../testing/simulated/sim-random.ts";
 
-/** Many requests share these names, so they meet each other's keys, locks and watches. */
+/** Many requests share these names, so that their keys, locks and watches collide. */
 const NAMES: readonly string[] = ["a", "b", "a/", "/x/", "a/1", "", "\0"];
 const NESTING_MAX = 4;
 
 /**
- * Returns a random request of this type. It uses few keys, leases and revisions, so most requests
- * find something.
+ * Returns a random request of the given type. It draws from few keys, leases and revisions, so most
+ * requests hit something.
  */
 export function randomMessage(random: SimRandom, name: string, depth = 0): Record<string, unknown> {
   const message: Record<string, unknown> = {};
@@ -54,8 +53,8 @@ function randomValue(random: SimRandom, type: FieldType, depth: number): unknown
 }
 
 /**
- * Starts some clients at the same time, each with several bursts of calls. Resolves when all have
- * left.
+ * Starts several concurrent clients, each with several bursts of calls. Resolves when all have
+ * disconnected.
  */
 export async function attack(address: string, random: SimRandom, bursts: number): Promise<void> {
   const clients = Array.from({ length: 4 }, (_, i) => {
@@ -66,7 +65,7 @@ export async function attack(address: string, random: SimRandom, bursts: number)
 }
 
 const ROWS = methodRows();
-/** The methods of the JSON gateway, each with the first of its paths. */
+/** The JSON gateway's methods, each with its first path. */
 const GATEWAY_CALLS = ROWS.flatMap(([service, name, [kind, request]]) =>
   gatewayPathsOf(service, name)
     .slice(0, 1)
@@ -94,11 +93,11 @@ async function callOverGrpc(address: string, random: SimRandom, bursts: number):
 
 interface Clients {
   readonly rpc: RpcClient;
-  /** Sends the header "hasleader", with which servers refuse calls while there is no leader. */
+  /** Sends the "hasleader" header, which makes servers reject calls while there is no leader. */
   readonly grpcJs: GrpcJsClient;
 }
 
-/** On the wire, every kind of call is a stream. */
+/** On the wire, every call is a stream. */
 function rawMethod(path: string): Method<Uint8Array, Uint8Array, "bidi"> {
   const same = (bytes: Uint8Array): Uint8Array => bytes;
   return {
@@ -127,7 +126,7 @@ function streamOfLeader(client: GrpcJsClient, path: string, timeoutMs: number): 
   };
 }
 
-/** Makes one call. It may end in any way, but it must end. Most calls end with an error. */
+/** Makes one call, which may end in any way but must end. Most end with an error. */
 async function callOnce(clients: Clients, path: string, [kind, request]: MethodRow, random: SimRandom): Promise<void> {
   const message = (): Uint8Array => encodeProto(request as MessageName, randomMessage(random, request) as never);
   const timeoutMs = random.pick([1, 20, 200, 1_000]);
@@ -142,14 +141,11 @@ async function callOnce(clients: Clients, path: string, [kind, request]: MethodR
     let left = random.pick([0, 1, 1_000]);
     for await (const _ of call) if (left-- === 0) break;
   } catch {
-    // The call has ended with an error, which is allowed.
+    // Errors are allowed.
   }
 }
 
-/**
- * Sends requests to the gateway and to the interface for people. The connections may be cut at any
- * byte.
- */
+/** Sends requests to the gateway and the human-facing HTTP API. Connections may be cut at any byte. */
 async function callOverHttp(address: string, random: SimRandom, bursts: number): Promise<void> {
   const [host, port] = address.split(":") as [string, string];
   const sockets: Promise<void>[] = [];
@@ -186,7 +182,7 @@ function randomHttpRequest(random: SimRandom): string {
 
 const STREAMS = GATEWAY_CALLS.filter(({ kind }) => kind !== "unary");
 
-/** Returns the bytes that open a WebSocket on the path of a stream, and its messages. */
+/** Returns a WebSocket handshake for a streaming path, followed by its messages. */
 function webSocketTalk(random: SimRandom): (string | Buffer)[] {
   const { request, path } = random.pick(STREAMS);
   const key = "sec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\nsec-websocket-version: 13";
@@ -197,7 +193,7 @@ function webSocketTalk(random: SimRandom): (string | Buffer)[] {
   return [head, ...messages];
 }
 
-/** Returns a whole text message, masked with zeros. */
+/** Returns a complete text frame with a zero mask. */
 function webSocketFrame(text: string): Buffer {
   const payload = Buffer.from(text);
   const head = Buffer.from([0x81, 0x80 | 126, payload.length >>> 8, payload.length & 0xff, 0, 0, 0, 0]);

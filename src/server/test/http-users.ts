@@ -1,4 +1,4 @@
-/** A server with users, for the tests of plain HTTP and of the audit log. */
+/** A server with users, for HTTP and audit log tests. */
 import type { EngineOptions } from "../../index.ts";
 import { makeCertificate, makeKey, type CertificateRequest, type KeyPair } from "../../cli/certificates/x509.ts";
 import type { ServeOptions } from "../serve.ts";
@@ -7,8 +7,8 @@ import { startServed, type Ending } from "./wire.ts";
 const AUTH = "etcdserverpb.Auth";
 
 /**
- * Starts a server with auth on. The user ann may read and write the prefix "a/", and bob has no role.
- * Each password is the user's name.
+ * Starts a server with auth enabled. The user ann may read and write the prefix "a/", and bob has
+ * no role. Each password equals the user name.
  */
 export async function startWithUsers(
   context: Ending,
@@ -25,7 +25,7 @@ export async function startWithUsers(
   return served;
 }
 
-/** Logs in through the JSON gateway. */
+/** Authenticates through the JSON gateway. */
 export async function tokenOf(address: string, name: string, password: string = name): Promise<string> {
   const answer = await fetch(`http://${address}/v3/auth/authenticate`, {
     method: "POST",
@@ -34,7 +34,7 @@ export async function tokenOf(address: string, name: string, password: string = 
   return ((await answer.json()) as { readonly token: string }).token;
 }
 
-/** Makes a certificate for 127.0.0.1. Without `issuer` it signs itself. */
+/** Creates a certificate for 127.0.0.1, self-signed unless `issuer` is given. */
 export function certificateFor(name: string, kind: CertificateRequest["kind"], issuer?: KeyPair): KeyPair {
   const key = makeKey();
   const hosts = kind === "server" ? ["127.0.0.1"] : [];

@@ -1,4 +1,4 @@
-/** A cluster in this process, for tests of what members report about each other. */
+/** An in-process cluster, for testing what members report about each other. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -9,7 +9,7 @@ import { WireClient, type Ending } from "./wire.ts";
 
 export const NAMES: readonly string[] = ["n1", "n2", "n3"];
 
-/** Three members, each with a front end. All end with the test. */
+/** Three members, each with a server. All close when the test ends. */
 export class Served {
   readonly engines: Map<string, Engine> = new Map();
   readonly servers: Map<string, Server> = new Map();
@@ -63,7 +63,7 @@ export class Served {
     );
   }
 
-  /** Waits until this engine knows the addresses of all members. */
+  /** Waits until the engine knows every member's addresses. */
   async known(engine: Engine, urls: Readonly<Record<string, readonly string[]>> = this.urls()): Promise<void> {
     for await (const { members } of engine.watchMembers()) {
       const told = Object.fromEntries(members.map(({ name, clientAddresses }) => [name, clientAddresses]).toSorted());

@@ -1,7 +1,7 @@
 /**
- * Servers as processes with data on the disk. There may be one, or several that are members of one
- * cluster. Etcd and this server get the same flags. They can be stopped, killed and started again
- * with the same data. At the end of the test they are stopped, and their data are deleted.
+ * Runs one server or a cluster as on-disk processes, passing the same flags to etcd and this
+ * server. They can be stopped, killed and restarted with the same data. When the test ends, they
+ * are stopped and their data is deleted.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -10,28 +10,25 @@ import { Program } from "../../cli/test/processes.ts";
 import { freePorts } from "../../host/node-free-ports.ts";
 import type { Ending } from "./wire.ts";
 
-/** The signal with which a server is stopped. */
+/** The signal used to stop a server. */
 export type StopSignal = "SIGTERM" | "SIGKILL";
 
 export interface ServersOptions {
-  /**
-   * Returns further flags for the member with this name. Default: short timings, so that a leader
-   * is found soon.
-   */
+  /** Returns extra flags for the named member. Default: short timeouts, for a quick election. */
   readonly flags?: (name: string) => readonly string[];
-  /** Says who is reached over https. Default: nobody. */
+  /** Which listeners use HTTPS. Default: none. */
   readonly tls?: "members" | "clients" | "members and clients";
-  /** The beginning of the path of the directory that holds all data. */
+  /** Path prefix of the directory that holds all data. */
   readonly directoryPrefix?: string;
-  /** Called before the start, with each data directory and the list of the members. */
+  /** Called before startup with each data directory and the member list. */
   readonly prepare?: (dataDirectory: string, cluster: string) => unknown;
 }
 
 /** The members of one cluster. */
 export class Servers {
-  /** The address of each member for clients, without the scheme. */
+  /** Each member's client address, without the scheme. */
   readonly addresses: readonly string[];
-  /** The data directory of each member. */
+  /** Each member's data directory. */
   readonly directories: readonly string[];
   readonly #launch: (member: number) => Program;
   readonly #running: (Program | undefined)[] = [];
@@ -43,8 +40,8 @@ export class Servers {
   }
 
   /**
-   * Starts this many members of one cluster, and waits until all are ready. `program` is "ours", the
-   * main.js of a build of this package, or the program of an etcd.
+   * Starts a cluster of `count` members and waits until all are ready. `program` is "ours", the
+   * main.js of a build of this package, or an etcd binary.
    */
   static async start(context: Ending, program: string, count: number, options: ServersOptions = {}): Promise<Servers> {
     const { flags = () => ["--heartbeat-interval", "50", "--election-timeout", "500"], tls, prepare } = options;
@@ -79,7 +76,7 @@ export class Servers {
     return servers;
   }
 
-  /** Starts a member and resolves when it says that it is ready. Rejects if it ends instead. */
+  /** Starts a member and resolves when it reports ready. Rejects if it exits first. */
   async start(member: number): Promise<void> {
     if (this.#running[member] !== undefined) return;
     this.#running[member] = this.#launch(member);
@@ -97,15 +94,15 @@ export class Servers {
     return this.#running[member] !== undefined;
   }
 
-  /** Returns the processes that run. */
+  /** Returns the running processes. */
   programs(): readonly Program[] {
     return this.#running.filter((running) => running !== undefined);
   }
 }
 
 /**
- * Starts a real etcd of one member, with its default timings. It ends with the test. Resolves with
- * its address.
+ * Starts a real single-member etcd with default timeouts, and resolves with its address. It stops
+ * when the test ends.
  */
 export async function startEtcd(context: Ending, program = "etcd"): Promise<string> {
   return (await Servers.start(context, program, 1, { flags: () => [] })).addresses[0]!;

@@ -1,6 +1,6 @@
 /**
- * An application with little memory that serves its engine until it is killed. It prints the
- * address of its server. Its argument is the `dataDir` of the engine.
+ * A low-memory application that prints its server's address and serves its engine until killed. Its
+ * argument is the engine's `dataDir`.
  */
 import { Engine } from "../../index.ts";
 import { serve } from "../serve.ts";

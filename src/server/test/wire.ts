@@ -1,6 +1,6 @@
 /**
- * Calls any method of the table through the gRPC client of this package. The server may be this
- * one, or a real etcd if one is installed.
+ * Calls any method in the table through this package's gRPC client, against this server or a real
+ * etcd if one is installed.
  */
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -21,15 +21,15 @@ type ResponseOf<R> = R extends readonly [unknown, unknown, infer Name extends Me
   ? ProtoMessage<Name>
   : never;
 
-/** Ends what was started. It is usually the context of a test. */
+/** Registers cleanup callbacks. Usually a test context. */
 export interface Ending {
   after(end: () => unknown): void;
 }
 
-/** A client of one server. */
+/** A client for one server. */
 export class WireClient {
   readonly rpc: RpcClient;
-  /** Another client, for what ours cannot do. It connects when it is first used. */
+  /** A second client for what ours cannot do. It connects on first use. */
   readonly #grpcJs: GrpcJsClient;
 
   constructor(context: Ending, address: string, tls?: ConnectionOptions) {
@@ -60,8 +60,8 @@ export class WireClient {
   }
 
   /**
-   * Resolves with a stream when its head has come. `request` is for methods that take a single
-   * request. The call has the header "hasleader", with which servers refuse it while there is no
+   * Resolves with a stream once its headers arrive. `request` is for methods that take a single
+   * request. The call sends the "hasleader" header, which makes servers reject it while there is no
    * leader.
    */
   async opened<S extends ServiceName, M extends keyof (typeof SERVICES)[S] & string>(
@@ -78,7 +78,7 @@ export class WireClient {
       decodeResponse,
       metadata,
     );
-    // After the head, the caller decides when the call ends.
+    // After the headers, the caller decides when the call ends.
     call.on("error", () => {});
     if (request !== undefined) call.end(request);
     await once(call, "metadata");
@@ -93,10 +93,7 @@ export class WireClient {
     return this.rpc.serverStream(methodOf(service, method) as Method<any, any, "serverStream">, request);
   }
 
-  /**
-   * Returns the response as JSON, or the code and text of the error. So the answers of two servers
-   * can be compared.
-   */
+  /** Returns the response as JSON, or the error's code and message, for comparison between servers. */
   async outcome(service: ServiceName, method: string, request: object): Promise<unknown> {
     const [, , response] = rowOf(service, method);
     try {
@@ -109,7 +106,7 @@ export class WireClient {
   }
 }
 
-/** Removes from the JSON what differs from server to server. */
+/** Strips server-specific fields from the JSON. */
 export function comparable(json: unknown): unknown {
   return JSON.parse(JSON.stringify(json), (key: string, value: unknown) =>
     key === "cluster_id" || key === "member_id" || key === "raft_term" ? undefined : value,
@@ -120,7 +117,7 @@ function rowOf(service: ServiceName, method: string): MethodRow {
   return (SERVICES[service] as unknown as Readonly<Record<string, MethodRow>>)[method]!;
 }
 
-/** Returns a method of the table as the gRPC client needs it. */
+/** Converts a method in the table to the gRPC client's form. */
 export function methodOf(service: ServiceName, name: string): Method<unknown, unknown> {
   const [kind, request, response] = rowOf(service, name);
   return {
@@ -129,24 +126,22 @@ export function methodOf(service: ServiceName, name: string): Method<unknown, un
     encodeRequest: (message) => encodeProto(request as MessageName, message as never),
     decodeRequest: (bytes) => decodeProto(request as MessageName, bytes),
     encodeResponse: (message) => encodeProto(response as MessageName, message as never),
-    // The bytes are copied, because a decoded message has views of the read buffer.
+    // Copy the bytes, because a decoded message holds views into the read buffer.
     decodeResponse: (bytes) => decodeProto(response as MessageName, Uint8Array.from(bytes)),
   };
 }
 
-/** Returns the text as UTF-8. */
+/** Encodes text as UTF-8. */
 export function bytes(text: string): Uint8Array {
   return new Uint8Array(Buffer.from(text));
 }
 
-/** Returns the bytes as text. */
+/** Decodes UTF-8. */
 export function text(from: Uint8Array): string {
   return Buffer.from(from).toString("utf8");
 }
 
-/**
- * Opens an engine of one member in memory, with a server on a free port. Both end with the test.
- */
+/** Opens a single-member in-memory engine with a server on a free port. Both close when the test ends. */
 export async function startServed(
   context: Ending,
   options: ServeOptions = {},
@@ -161,27 +156,27 @@ export async function startServed(
   return { engine, server, address, client: new WireClient(context, address) };
 }
 
-/** Tells whether a program is installed. */
+/** Returns whether a program is installed. */
 export function isInstalled(program: string): boolean {
   return spawnSync(program, ["--version"]).error === undefined;
 }
 
-/** A real etcd with which this server is compared. */
+/** A real etcd to compare this server with. */
 export interface Etcd {
   readonly version: "3.4" | "3.7";
   readonly program: string;
 }
 
 /**
- * The installed versions: the one of the system, as Debian packs it, and one that scripts/install-peers.sh builds
- * (peers/etcd).
+ * The installed versions: the system's, as packaged by Debian, and one built by
+ * scripts/install-peers.sh (peers/etcd).
  */
 export const ETCDS: readonly Etcd[] = [
   ...(isInstalled("etcd") ? [{ version: "3.4", program: "etcd" } as const] : []),
   ...(process.env["NEWEST_ETCD"] === undefined ? [] : [{ version: "3.7", program: process.env["NEWEST_ETCD"] } as const]),
 ];
 
-/** Returns the reason why a test that needs an etcd is left out, or false. */
+/** Returns the reason to skip a test that needs etcd, or false. */
 export function skipWithout(version?: Etcd["version"]): string | false {
   if (ETCDS.some((etcd) => version === undefined || etcd.version === version)) return false;
   return `there is no etcd ${version === undefined ? "" : `${version} `}on this machine`;

@@ -1,7 +1,7 @@
 /**
- * One front end: the services, plain HTTP and the listeners for one engine. It runs in the thread
- * that creates it. A server has one in the engine's own thread. It may have others in their own
- * threads (front-threads.ts), which share its ports and its counts.
+ * The services, plain HTTP routes and listeners of one server thread, running in the thread that
+ * creates them. A server always has one instance in the engine's own thread, and may have more in
+ * worker threads (front-threads.ts), which share its ports and counters.
  */
 import type { Server as HttpServer } from "node:http";
 import type { Api } from "../../api/api.ts";
@@ -25,7 +25,7 @@ import { Metrics } from "../metrics.ts";
 import type { ListenPlace } from "../listen-addresses.ts";
 import type { ListenerTls, ResolvedServeOptions } from "../serve-options.ts";
 
-/** A client may cancel all its running calls at once. */
+/** A client may cancel all of its in-flight calls at once. */
 const RESETS_BURST_MIN = 1_000;
 
 /** The most memory for unauthenticated requests. It holds about 3,500 logins. */
@@ -33,24 +33,24 @@ const UNAUTHENTICATED_BUDGET_MAX = 16 << 20;
 /** One unauthenticated connection is allowed for so many bytes of the memory for requests. */
 const UNAUTHENTICATED_CONNECTION_BYTES = 16_384;
 
-/** Names one front end of a server. */
+/** Identifies one of a server's threads. */
 export interface FrontEndPlace {
-  /** The first front end has number 0. */
+  /** Zero-based index. */
   readonly frontEnd: number;
   readonly frontEnds: number;
-  /** The memory of the metrics. If it is undefined, the front end creates it. */
+  /** Shared memory for the metrics. Allocated by this thread if undefined. */
   readonly counts: SharedArrayBuffer | undefined;
 }
 
-/** Writes to the log of the engine. */
+/** Writes to the engine's logger. */
 export type FrontLog = (level: "warn" | "error", message: string, fields: Readonly<Record<string, string | number>>) => void;
 
-/** The part of an error that is logged. */
+/** Logged errors are truncated to this length. */
 const ERROR_LENGTH_MAX = 2_000;
 
-/** A front end. It does not listen anywhere until open() is called. */
+/** One server thread's stack. It does not listen until open() is called. */
 export class FrontEnd {
-  /** The memory of the metrics, for the front ends of other threads. */
+  /** Shared memory for the metrics, to pass to the other server threads. */
   readonly counts: SharedArrayBuffer;
   readonly metrics: Metrics;
   readonly routes: Routes;
@@ -62,8 +62,8 @@ export class FrontEnd {
   readonly #tls: ListenerTls | undefined;
 
   /**
-   * Throws UNSUPPORTED if `engine` is not an embedded engine of this copy of the package. Without
-   * `log`, it is the log of this engine. That of an attached engine leads nowhere.
+   * Throws UNSUPPORTED unless `engine` is an embedded engine from this copy of the package. `log`
+   * defaults to the engine's logger, which discards everything for an attached engine.
    */
   constructor(
     engine: Engine,
@@ -79,7 +79,7 @@ export class FrontEnd {
       if (times > 0) log("error", "a client's call has failed because of a fault in this server", { method, error, times });
     };
     const backend = engineBackend(engine, place.frontEnds);
-    // Each long answer leaves several copies of itself behind, above all as JSON.
+    // Each large response leaves several copies behind as garbage, especially as JSON.
     const collect = createBufferCollector();
     backend.internals.context.calls.onTaken = collect;
     const logins = new Logins(backend.internals.gate, options.auth, {
@@ -155,26 +155,26 @@ export class FrontEnd {
     return server;
   }
 
-  /** Listens at a place. Resolves with the place and its port. Rejects with the system's error. */
+  /**
+   * Listens on an address. Resolves with the address and its bound port, or rejects with the system
+   * error.
+   */
   open(place: ListenPlace, reusePort: boolean): Promise<ListenPlace> {
     return this.#listeners.open(place, this.#tls, reusePort);
   }
 
-  /**
-   * Shows these certificates to new connections. Throws if they are not valid, and keeps the old
-   * ones.
-   */
+  /** Uses these certificates for new connections. If they are invalid, throws and keeps the old ones. */
   renew(tls: ListenerTls): void {
     this.#listeners.renew(tls);
   }
 
-  /** Stops accepting, waits up to `graceMs` for running calls, then closes. */
+  /** Stops accepting, waits up to `graceMs` for in-flight calls, then closes. */
   async close(graceMs: number): Promise<void> {
     this.#listeners.close();
     const began = performance.now();
     if (this.#front.isAsked) {
-      // Calls of HTTP/1.1 must end first. The rpc server knows only their connections, and ends
-      // these as soon as its own calls have ended.
+      // Drain HTTP/1.1 calls first. The RPC server knows only their connections, and closes those
+      // as soon as its own calls finish.
       this.#api.stop();
       await this.#front.settle(graceMs);
     }
@@ -187,15 +187,13 @@ export class FrontEnd {
   }
 }
 
-/** The memory of one front end for clients. One connection may use half of it. */
+/** One server thread's memory budget for clients. A single connection may use half of it. */
 interface ClientMemory {
   readonly requestsBytesMax: number;
   readonly answersBytesMax: number;
 }
 
-/**
- * Returns an even share for each front end. It has room for at least four of the largest requests.
- */
+/** Splits the budget evenly among server threads. Each share fits at least four maximum-size requests. */
 function memoryOf({ requestsBytesMax, answersBytesMax, requestBytesMax }: ResolvedServeOptions, frontEnds: number): ClientMemory {
   return {
     requestsBytesMax: Math.max(4 * requestBytesMax, Math.ceil(requestsBytesMax / frontEnds)),

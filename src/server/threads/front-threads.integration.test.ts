@@ -1,4 +1,4 @@
-/** Tests several front ends for one engine, each in its own thread. */
+/** Tests multiple server threads for one engine. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { Engine } from "../../index.ts";
@@ -22,9 +22,7 @@ async function openEngine(context: TestContext): Promise<Engine> {
   return engine;
 }
 
-/**
- * Opens front ends in threads only. The first front end, which is in this thread, does not listen.
- */
+/** Serves from worker threads only. The first server, on this thread, does not listen. */
 async function openThreads(
   context: TestContext,
   engine: Engine,
@@ -84,30 +82,26 @@ async function exercise(clients: readonly WireClient[]): Promise<void> {
   assert.ok((await waiting).key.length > 0);
 }
 
-void test(
-  "Front ends in their own threads serve all methods, and their calls are counted together",
-  { skip },
-  async (context) => {
-    const engine = await openEngine(context);
-    const { address, first } = await openThreads(context, engine);
-    const clients = Array.from({ length: 12 }, () => new WireClient(context, address));
-    await exercise(clients);
-    assert.equal((await engine.get("k3"))?.text(), "v");
-    const [member] = (await clients[0]!.call("etcdserverpb.Cluster", "MemberList", {})).members;
-    assert.deepEqual(member?.clientURLs, [`http://${address}`]);
-    const here = Buffer.from(await first.metrics.render()).toString();
-    const there = await (await fetch(`http://${address}/metrics`, { headers: { connection: "close" } })).text();
-    for (const text of [here, there]) {
-      assert.match(text, /grpc_server_handled_total\{[^}]*grpc_method="Put",grpc_code="OK"\} 12\n/);
-      assert.match(text, /grpc_server_started_total\{[^}]*grpc_service="etcdserverpb.Watch",grpc_method="Watch"\} 12\n/);
-    }
-    assert.equal((await fetch(`http://${address}/readyz`, { headers: { connection: "close" } })).status, 200);
-    const started = (text: string): string => /process_start_time_seconds (\d+)/.exec(text)![1]!;
-    assert.ok(Math.abs(Number(started(here)) - Number(started(there))) <= 1, "a thread must tell the start of its process");
-  },
-);
+void test("server threads serve all methods, and their calls are counted together", { skip }, async (context) => {
+  const engine = await openEngine(context);
+  const { address, first } = await openThreads(context, engine);
+  const clients = Array.from({ length: 12 }, () => new WireClient(context, address));
+  await exercise(clients);
+  assert.equal((await engine.get("k3"))?.text(), "v");
+  const [member] = (await clients[0]!.call("etcdserverpb.Cluster", "MemberList", {})).members;
+  assert.deepEqual(member?.clientURLs, [`http://${address}`]);
+  const here = Buffer.from(await first.metrics.render()).toString();
+  const there = await (await fetch(`http://${address}/metrics`, { headers: { connection: "close" } })).text();
+  for (const text of [here, there]) {
+    assert.match(text, /grpc_server_handled_total\{[^}]*grpc_method="Put",grpc_code="OK"\} 12\n/);
+    assert.match(text, /grpc_server_started_total\{[^}]*grpc_service="etcdserverpb.Watch",grpc_method="Watch"\} 12\n/);
+  }
+  assert.equal((await fetch(`http://${address}/readyz`, { headers: { connection: "close" } })).status, 200);
+  const started = (text: string): string => /process_start_time_seconds (\d+)/.exec(text)![1]!;
+  assert.ok(Math.abs(Number(started(here)) - Number(started(there))) <= 1, "a thread must tell the start of its process");
+});
 
-void test("A server with several front ends closes all of them, but not the engine", { skip }, async (context) => {
+void test("a server with several threads closes all of them, but not the engine", { skip }, async (context) => {
   const engine = await openEngine(context);
   const server = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 3 });
   context.after(() => server.close({ timeoutMs: 0 }));
@@ -128,12 +122,12 @@ void test("A server with several front ends closes all of them, but not the engi
   await Promise.all(ended);
   await assert.rejects(fetch(`http://${server.addresses[0]}/livez`));
   assert.equal((await engine.get("k3"))?.text(), "v");
-  // The threads of the first server have ended, so there is room for as many again.
+  // The first server's threads have exited, which frees their slots.
   const next = await serve(engine, { listen: server.addresses[0]!, frontEnds: 2 });
   await next.close({ timeoutMs: 0 });
 });
 
-void test("Front ends in threads show the certificate, also after it was renewed", { skip }, async (context) => {
+void test("server threads present the certificate, including after renewal", { skip }, async (context) => {
   const engine = await openEngine(context);
   const tls = { cert: CERTIFICATE, key: KEY };
   const { address, threads } = await openThreads(context, engine, { tls });
@@ -153,7 +147,7 @@ void test("Front ends in threads show the certificate, also after it was renewed
   assert.equal(await check(), 1);
 });
 
-void test("A front end whose thread ends is started again, and its calls and watches are released", { skip }, async (context) => {
+void test("a server thread that exits is restarted, and its calls and watches are released", { skip }, async (context) => {
   const engine = await openEngine(context);
   let lost = 0;
   let lines = 0;
@@ -161,7 +155,7 @@ void test("A front end whose thread ends is started again, and its calls and wat
   const ending = new Promise<void>((resolve) => {
     onLost = resolve;
   });
-  // This program ends its thread when the certificate is renewed.
+  // This program exits its thread when the certificate is renewed.
   const entry = new URL(
     `data:text/javascript,${encodeURIComponent(`
       import { parentPort } from "node:worker_threads";
@@ -189,7 +183,7 @@ void test("A front end whose thread ends is started again, and its calls and wat
   threads.renew({});
   await ending;
   await engine.put("a", "2");
-  // Asks until one of the threads listens again.
+  // Retry until one of the threads is listening again.
   for (;;) {
     const again = new WireClient(context, address);
     const answer = await again.call("etcdserverpb.KV", "Range", { key: bytes("a") }).catch(() => undefined);
@@ -201,7 +195,7 @@ void test("A front end whose thread ends is started again, and its calls and wat
   assert.ok(lines >= 2);
 });
 
-void test("If several front ends are not possible there is one, and `frontEnds` says so", async (context) => {
+void test("if multiple server threads are unavailable, one is used and `frontEnds` reports it", async (context) => {
   const inline = await Engine.open({ dataDir: "memory:", name: "n1", thread: "inline" });
   context.after(() => inline.close());
   const server = await serve(inline, { listen: "127.0.0.1:0", frontEnds: 4 });
@@ -211,7 +205,7 @@ void test("If several front ends are not possible there is one, and `frontEnds` 
     await assert.rejects(serve(inline, { listen: "127.0.0.1:0", frontEnds }), { code: "INVALID_ARGUMENT" });
 });
 
-void test("Each front end counts in its own part of the memory, and all return the sum", () => {
+void test("each server thread counts in its own memory region, and all return the sum", () => {
   const buffer = createCallCounts(2, 3);
   const all = [0, 1, 2].map((frontEnd) => new CallCounts(buffer, { frontEnd, frontEnds: 3 }));
   for (const [i, counts] of all.entries()) {

@@ -1,7 +1,7 @@
 /**
- * The front ends of a server that run in their own threads. The first front end starts them, renews
- * their certificates and closes them. It also replaces a thread that has ended by itself. All of
- * them listen on the same ports, and the system distributes the connections.
+ * The server threads that run as workers. The first server thread starts them, rotates their
+ * certificates, restarts any that exit unexpectedly, and closes them. All listen on the same ports,
+ * and the kernel distributes the connections.
  */
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { Worker } from "node:worker_threads";
@@ -14,7 +14,7 @@ import { frontThreadFile } from "../../thread-files.ts";
 import type { FrontLog } from "./front-end.ts";
 import { VERSION } from "../../version.ts";
 
-/** The data with which a thread starts. */
+/** Startup data for a thread. */
 export interface FrontWorkerStart {
   /** The version of the package that starts the thread. */
   readonly version: string;
@@ -33,15 +33,15 @@ export type FrontOrder =
   | { readonly kind: "close"; readonly graceMs: number };
 
 /**
- * A message of a thread. Each thread says once whether it listens. What it has to log is sent, too,
- * because the log is a function, and cannot be given to a thread.
+ * A message from a thread. Each thread reports once whether it is listening. Log lines are
+ * forwarded too, because the logger is a function and cannot be passed to a thread.
  */
 export type FrontReport =
   | { readonly kind: "listening" }
   | { readonly kind: "failed"; readonly error: WireError }
   | { readonly kind: "log"; readonly line: Parameters<FrontLog> };
 
-/** The time until a thread that has ended by itself is started again. */
+/** Delay before restarting a thread that exited unexpectedly. */
 const RESTART_MS = 1_000;
 /** A thread that is still running this long after the grace period is terminated. */
 const END_MS = 2_000;
@@ -50,19 +50,20 @@ export interface FrontThreadsOptions {
   readonly engine: Engine;
   readonly options: ResolvedServeOptions;
   /**
-   * The places, with their ports. Sockets in the file system belong to the first front end alone.
+   * The listen addresses, with their bound ports. Only the first server thread serves Unix domain
+   * sockets.
    */
   readonly places: readonly ListenPlace[];
   readonly clientUrls: readonly string[];
-  /** The number of front ends, including the first one, which has no thread here. */
+  /** Number of server threads, including the first, which is not managed here. */
   readonly frontEnds: number;
   readonly counts: SharedArrayBuffer;
   readonly log: FrontLog;
-  /** The program of a thread. Default: front-worker.mjs of this package. */
+  /** The thread's entry point. Default: this package's front-worker.mjs. */
   readonly entry?: URL;
 }
 
-/** All further threads of one server. */
+/** The additional threads of one server. */
 export class FrontThreads {
   readonly #options: FrontThreadsOptions;
   readonly #workers = new Map<number, Worker>();
@@ -76,8 +77,8 @@ export class FrontThreads {
   }
 
   /**
-   * Resolves when all threads listen. If one fails, all are closed, and it rejects with the first
-   * error.
+   * Resolves when all threads are listening. If one fails, closes them all and rejects with the
+   * first error.
    */
   async open(): Promise<void> {
     const starting: Promise<void>[] = [];
@@ -142,20 +143,20 @@ export class FrontThreads {
           if (!this.#isClosing) this.#restart(frontEnd, String(error));
         });
       } catch {
-        // The engine has ended. The application that closed it will close this server too.
+        // The engine is closed. The application that closed it will close this server too.
       }
     }, RESTART_MS);
     timer.unref();
     this.#restarts.add(timer);
   }
 
-  /** Shows these certificates to new connections. The caller has checked them. */
+  /** Uses these certificates for new connections. The caller has validated them. */
   renew(tls: ListenerTls): void {
     this.#tls = tls;
     this.#tell({ kind: "renew", tls });
   }
 
-  /** Closes all threads, each as a front end closes. It never rejects. */
+  /** Gracefully closes all threads. Never rejects. */
   async close(graceMs: number): Promise<void> {
     this.#isClosing = true;
     for (const timer of this.#restarts) clearTimeout(timer);

@@ -1,6 +1,6 @@
 /**
- * The program of a front end's own thread. It attaches an engine to the node of the process, and
- * runs a front end with that engine.
+ * Entry point of a server worker thread. It attaches an engine to the process's node and serves
+ * that engine.
  */
 import { parentPort, workerData } from "node:worker_threads";
 import { attachEngine } from "../../client/opening/attached-engine.ts";
@@ -52,7 +52,7 @@ function renew(front: FrontEnd, tls: ListenerTls): void {
   try {
     front.renew(tls);
   } catch {
-    // The first front end has tried the same certificates. If it could not use them, no other front
-    // end uses them either.
+    // The first server thread has tried the same certificates. If they failed there, no other
+    // thread uses them either.
   }
 }

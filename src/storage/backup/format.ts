@@ -1,8 +1,8 @@
 /**
- * The format of a backup: everything at one revision as one stream of bytes, for a file, a pipe or
- * the network. The slices contain the portable stream of the state (core/kv/snapshots/format.ts).
- * This code does not look into them. It adds checksums and a digest, so that a reader knows whether
- * the backup is complete. Numbers are little-endian.
+ * The backup format: the whole state at one revision as a single byte stream, for a file, a pipe or
+ * the network. The slices carry the portable state stream (core/kv/snapshots/format.ts), which is
+ * opaque here. This layer adds checksums and a digest, so that a reader can verify that the backup
+ * is complete. Numbers are little-endian.
  *
  *   header   u32 magic "dbak" | u32 version | u32 length | u32 CRC | the description as JSON
  *   slice    u32 length, 1 to 262,144 | u32 CRC of the slice's number and its bytes | the bytes
@@ -10,26 +10,26 @@
  *   padding  zeros up to a multiple of 512 bytes
  *   digest   SHA-256 of everything before it
  *
- * So the length of a backup is 32 more than a multiple of 512. The tools of etcd expect the same of
- * a snapshot.
+ * A backup's size is therefore 32 more than a multiple of 512, as etcd's tools expect of a
+ * snapshot.
  */
 import { isCount } from "../../core/count.ts";
 import { crc32 } from "node:zlib";
 import { isFeatureLevel } from "../../core/raft/configuration-codec.ts";
 
-/** Describes what a backup contains. */
+/** Backup metadata. */
 export interface BackupDescription {
   readonly clusterId: string;
   readonly revision: number;
-  /** The backup has no events of this revision or of earlier ones. */
+  /** The backup has no events at or below this revision. */
   readonly compactRevision: number;
   /** The index of the last log entry that the backup includes. */
   readonly index: number;
   /** The lease clock at that entry, in milliseconds. */
   readonly clockMs: number;
-  /** A program must know this feature level to read the backup (core/levels.ts). */
+  /** The feature level required to read the backup (core/levels.ts). */
   readonly featureLevel: number;
-  /** The version of the program that made the backup. */
+  /** The d-engine version that wrote the backup. */
   readonly writtenBy: string;
 }
 
@@ -50,8 +50,8 @@ export function backupHeaderChecksum(start: Uint8Array, description: Uint8Array)
 }
 
 /**
- * Returns the CRC of a slice. For the end of the backup, `bytes` are its last eight bytes. The
- * number is part of the CRC, so that a missing or moved slice is noticed.
+ * Returns the CRC of a slice. For the end marker, `bytes` are its last eight bytes. The CRC covers
+ * the slice number, so that missing or reordered slices are detected.
  */
 export function backupSliceChecksum(number: number, bytes: Uint8Array): number {
   const salt = new Uint8Array(4);
@@ -59,7 +59,7 @@ export function backupSliceChecksum(number: number, bytes: Uint8Array): number {
   return crc32(bytes, crc32(salt));
 }
 
-/** Returns how many zeros follow after `bytesBefore` bytes. */
+/** Returns the size of the padding after `bytesBefore` bytes. */
 export function backupPaddingBytes(bytesBefore: number): number {
   return (BACKUP_BLOCK_BYTES - (bytesBefore % BACKUP_BLOCK_BYTES)) % BACKUP_BLOCK_BYTES;
 }
@@ -68,7 +68,7 @@ export function backupPaddingBytes(bytesBefore: number): number {
 export function readBackupDescription(value: unknown): BackupDescription | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   const { clusterId, revision, compactRevision, index, clockMs } = value as Partial<BackupDescription>;
-  // Version 0.1 has left these two out.
+  // Version 0.1 omitted these two.
   const { featureLevel = 1, writtenBy = "0.1.0" } = value as Partial<BackupDescription>;
   if (typeof clusterId !== "string" || !/^[0-9a-f]{16}$/.test(clusterId)) return undefined;
   if (!isCount(revision) || revision < 1 || !isCount(compactRevision) || compactRevision > revision) return undefined;

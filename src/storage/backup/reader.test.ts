@@ -50,7 +50,7 @@ async function read(bytes: Uint8Array, lengths: readonly number[] = []): Promise
 
 const anySlices = fc.array(fc.uint8Array({ minLength: 1, maxLength: 700 }), { maxLength: 6 });
 
-test("slices are read as they were written, from pieces of any length", async () => {
+test("slices round-trip through chunks of any length", async () => {
   await fc.assert(
     fc.asyncProperty(anySlices, fc.array(fc.integer({ min: 0, max: 900 }), { maxLength: 5 }), async (slices, lengths) => {
       const read_ = await read(write(slices), lengths.some((length) => length > 0) ? lengths : []);
@@ -64,7 +64,7 @@ test("slices are read as they were written, from pieces of any length", async ()
   assert.deepEqual(await read(write([full, full])), [full, full]);
 });
 
-test("a changed backup is refused as CORRUPT, with an offset", async () => {
+test("a modified backup is rejected as CORRUPT, with an offset", async () => {
   const change = fc.record({
     at: fc.nat(),
     by: fc.integer({ min: 0, max: 255 }),
@@ -87,7 +87,7 @@ test("a changed backup is refused as CORRUPT, with an offset", async () => {
   );
 });
 
-test("if the caller throws, the reading ends and the source is closed", async () => {
+test("if the caller throws, reading stops and the source is closed", async () => {
   let isOver = false;
   const whole = write([Uint8Array.of(1), Uint8Array.of(2)]);
   const from = (async function* () {

@@ -1,8 +1,8 @@
 /**
- * Reads a backup (backup/format.ts) from pieces of any length, and verifies it. Each slice is
- * verified before the caller gets it. The whole backup is verified at the end, so the caller may
- * rely on the slices only when readBackup() has resolved. The input is not trusted, and no more
- * than one slice of it is kept in memory.
+ * Reads and verifies a backup (backup/format.ts) from chunks of any size. Each slice is verified
+ * before it is delivered, but the backup as a whole only at the end, so the caller must not rely on
+ * the slices until readBackup() resolves. The input is untrusted, and at most one slice is held in
+ * memory.
  */
 // oxlint-disable-next-line no-restricted-imports -- a digest, which draws nothing
 import { createHash } from "node:crypto";
@@ -27,25 +27,25 @@ import {
 } from "./format.ts";
 import { newerFeatureLevel } from "../storage-failure.ts";
 
-/** Receives the parts of a backup while it is read. */
+/** Receives the parts of a backup as it is read. */
 export interface BackupParts {
   begin(description: BackupDescription): void;
   /**
-   * `offset` says where the slice's bytes begin in the backup. The next slice is not read before
+   * `offset` is the position of the slice's bytes in the backup. The next slice is not read until
    * the returned promise resolves.
    */
   slice(bytes: Uint8Array, offset: number): void | Promise<void>;
 }
 
-/** Describes a backup that was read to its end and is complete. */
+/** Describes a backup that was fully read and verified. */
 export interface ReadBackup {
   readonly description: BackupDescription;
   readonly bytes: number;
-  /** The SHA-256 digest at the end of the backup, as hex. It covers everything before it. */
+  /** The trailing SHA-256 digest, in hex. It covers everything before it. */
   readonly digest: string;
 }
 
-/** Makes the error that says what is wrong, and at which byte of the backup. */
+/** Creates the error for corruption at a byte offset of the backup. */
 export function corruptBackup(offset: number, expected: string, found: string): EngineError<"CORRUPT"> {
   return new EngineError("CORRUPT", `the backup is corrupt at byte ${offset}: expected ${expected}, found ${found}`, {
     path: "backup",
@@ -57,8 +57,8 @@ export function corruptBackup(offset: number, expected: string, found: string): 
 
 /**
  * Reads and verifies a whole backup. Rejects with CORRUPT, or with INCOMPATIBLE if another program
- * or a later version wrote the backup. Errors of `from` and `parts` are passed on. If `stop`
- * rejects while this waits for bytes, it rejects with the same error.
+ * or a later version wrote it. Errors from `from` and `parts` propagate, as does a rejection of
+ * `stop` while waiting for input.
  */
 export async function readBackup(
   from: AsyncIterable<Uint8Array>,
@@ -88,7 +88,7 @@ async function readHeader(source: ByteSource): Promise<BackupDescription> {
   const view = new DataView(header.buffer, header.byteOffset, header.byteLength);
   if (view.getUint32(0, true) !== BACKUP_MAGIC) {
     const next = await source.take(4);
-    // A database file of etcd has this number at byte 16.
+    // An etcd database file has this magic number at byte 16.
     if (next.byteLength === 4 && new DataView(next.buffer, next.byteOffset).getUint32(0, true) === 0xed0cdaed) {
       throw new EngineError("INCOMPATIBLE", "this is a snapshot of etcd, not a backup of d-engine", {
         what: "backup",
@@ -140,9 +140,7 @@ async function readSlices(source: ByteSource, parts: BackupParts): Promise<void>
   }
 }
 
-/**
- * Joins the pieces to one sequence of bytes, and computes the digest of the bytes that were taken.
- */
+/** Joins chunks into one byte sequence, and hashes the bytes as they are consumed. */
 class ByteSource {
   /** The offset of the next byte in the backup. */
   offset = 0;
@@ -183,32 +181,32 @@ class ByteSource {
     return taken;
   }
 
-  /** Returns exactly `bytes` bytes. Throws CORRUPT if the input ends before. */
+  /** Returns exactly `bytes` bytes. Throws CORRUPT if the input is truncated. */
   async takeAll(bytes: number, what: string): Promise<Uint8Array> {
     const taken = await this.take(bytes);
     if (taken.byteLength < bytes) throw corruptBackup(this.offset, what, "the end of the bytes");
     return taken;
   }
 
-  /** Returns the digest of everything that was taken so far. It can be called only once. */
+  /** Returns the digest of everything consumed so far. May be called only once. */
   digest(): Buffer {
     this.#isDigested = true;
     return this.#digest.digest();
   }
 
   /**
-   * Closes the source without reading the rest. Nobody waits for this, because a source that hangs
-   * would then hang the caller too.
+   * Closes the source without reading the rest. Does not wait, because a hung source would hang the
+   * caller too.
    */
   close(): void {
     if (this.#isOver) return;
     this.#isOver = true;
     Promise.resolve()
       .then(() => this.#pieces.return?.())
-      .catch(() => {}); // The caller gets the error that ended the reading, not this one.
+      .catch(() => {}); // The caller gets the error that ended the read instead.
   }
 
-  /** Gets the next piece. Returns false at the end. */
+  /** Fetches the next chunk. Returns false at the end. */
   async #next(): Promise<boolean> {
     if (this.#isOver) return false;
     const { done, value } = await (this.#stop === undefined

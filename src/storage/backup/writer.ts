@@ -1,6 +1,6 @@
 /**
- * Writes a backup (backup/format.ts) from the slices of a stream: the header, each slice, and the
- * end. It keeps nothing of what it has written but the digest.
+ * Writes a backup (backup/format.ts) from the slices of a stream: the header, the slices and the
+ * end marker. Retains only the running digest.
  */
 // oxlint-disable-next-line no-restricted-imports -- a digest, which draws nothing
 import { createHash, type Hash } from "node:crypto";
@@ -30,7 +30,7 @@ export class BackupWriter {
   #streamBytes = 0;
   #slices = 0;
 
-  /** The length of the backup so far. */
+  /** Bytes written so far. */
   get bytes(): number {
     return this.#bytes;
   }
@@ -47,7 +47,7 @@ export class BackupWriter {
     return this.#pack(header);
   }
 
-  /** Returns the slice with its header. A slice has 1 byte to 256 KiB. */
+  /** Returns the slice with its header. A slice holds 1 byte to 256 KiB. */
   slice(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
     assertInvariant(
       bytes.byteLength > 0 && bytes.byteLength <= BACKUP_SLICE_BYTES_MAX,
@@ -62,7 +62,7 @@ export class BackupWriter {
     return this.#pack(slice);
   }
 
-  /** Returns the end, the padding and the digest. */
+  /** Returns the end marker, the padding and the digest. */
   end(): Uint8Array<ArrayBuffer> {
     const padded = BACKUP_END_BYTES + backupPaddingBytes(this.#bytes + BACKUP_END_BYTES);
     const end = new Uint8Array(padded + BACKUP_DIGEST_BYTES);

@@ -12,7 +12,7 @@ function writeOf(index: number, bytes: number): LogWrite {
   };
 }
 
-test("large writes that follow small ones use the same few buffers again and again", () => {
+test("large writes after small ones keep reusing the same few buffers", () => {
   const gatherer = new AppendGatherer();
   const buffers = new Set<ArrayBufferLike>();
   const underWay: Gathered[] = [];

@@ -1,9 +1,8 @@
 /**
- * Gathers writes to the log while other appends are with the disk, and packs them into buffers that
- * the disk writes as they are. This happens in the caller's thread. A record is copied once, when
- * it is sent, so that only the appends that are with the disk need a buffer. The buffers are shared
- * memory, so that they are not copied for the disk thread. A buffer is used again when the disk has
- * answered.
+ * Group commit: batches log writes while earlier appends are in flight, and packs them, in the
+ * caller's thread, into buffers that the disk writes as is. A record is copied once, when it is
+ * sent, so only in-flight appends need a buffer. The buffers are shared memory to avoid a copy to
+ * the disk thread, and are reused once the disk has responded.
  */
 import { GROUP_HEADER_BYTES, RECORD_ENTRY, LOG_RECORD_HEADER_BYTES } from "./log-format.ts";
 import { voteRecordBytes, writeVoteRecord } from "./log-state.ts";
@@ -20,13 +19,13 @@ interface Memory {
   readonly view: DataView;
 }
 
-/** Writes that are sent to the disk together. */
+/** A batch of writes sent to the disk together. */
 export interface Gathered extends Memory {
   readonly used: number;
   readonly waiters: AppendWaiter[];
 }
 
-/** A vote, or the record of an entry, that is not sent yet. */
+/** A vote or entry record that has not been sent yet. */
 interface Waiting {
   readonly vote: LogWrite["vote"];
   readonly record: Uint8Array | undefined;
@@ -35,14 +34,14 @@ interface Waiting {
   waiters: AppendWaiter[] | undefined;
 }
 
-/** Writes are sent together up to this length. A longer record is sent alone. */
+/** Maximum batch size. A larger record is sent alone. */
 const GATHERED_BYTES = 1024 * 1024;
 const BUFFER_BYTES_MIN = 64 * 1024;
-/** The pool keeps one buffer for each append that can be with the disk at the same time. */
+/** The pool keeps one buffer per append that can be in flight. */
 const POOLED_MAX = 2;
 const POOLED_BYTES_MAX: number = 4 * GATHERED_BYTES;
 
-/** Returns how many bytes a write takes in the log, before they are rounded up to a sector. */
+/** Returns a write's size in the log, before rounding up to a sector. */
 export function recordBytes(write: LogWrite): number {
   let bytes = write.vote === undefined ? 0 : voteRecordBytes(write.vote);
   for (const entry of write.entries) bytes += LOG_RECORD_HEADER_BYTES + entry.record.byteLength;
@@ -51,9 +50,9 @@ export function recordBytes(write: LogWrite): number {
 
 export class AppendGatherer {
   #queue: Waiting[] = [];
-  /** Buffers that can be used again, in the order of their length. */
+  /** Reusable buffers, sorted by size. */
   readonly #pool: Memory[] = [];
-  /** The length of all writes that are not sent yet. */
+  /** Total size of the unsent writes. */
   bytes = 0;
 
   /** Adds a write. Its records must not change until the waiter is settled. */
@@ -74,7 +73,7 @@ export class AppendGatherer {
     return this.#queue.length === 0;
   }
 
-  /** Adds a waiter to the last write that was gathered. Returns false if there is none. */
+  /** Attaches a waiter to the last queued write. Returns false if there is none. */
   joinLast(waiter: AppendWaiter): boolean {
     const last = this.#queue.at(-1);
     if (last === undefined) return false;
@@ -83,10 +82,7 @@ export class AppendGatherer {
     return true;
   }
 
-  /**
-   * Packs the writes that are sent next. A write with several entries may be sent in several parts,
-   * in their order.
-   */
+  /** Packs the next batch. A write with several entries may be split across batches, in order. */
   take(): Gathered | undefined {
     let count = 0;
     let bytes = 0;
@@ -118,9 +114,9 @@ export class AppendGatherer {
   }
 
   /**
-   * Takes a buffer back after the disk has answered, so that it can be used again. The largest
-   * buffers are kept. A buffer that is not kept stays in memory until both threads have collected
-   * their garbage. That may take long, because V8 does not count shared memory.
+   * Returns a buffer to the pool after the disk has responded. The largest buffers are kept. A
+   * dropped buffer stays in memory until both threads have run GC, which can take long because V8
+   * does not account for shared memory.
    */
   giveBack({ buffer, view }: Memory): void {
     if (buffer.byteLength > POOLED_BYTES_MAX) return;
@@ -132,7 +128,7 @@ export class AppendGatherer {
   #bufferOf(bytes: number): Memory {
     const at = this.#pool.findIndex((pooled) => pooled.buffer.byteLength >= bytes);
     if (at >= 0) return this.#pool.splice(at, 1)[0]!;
-    // The length is a power of two, so that a write that is a little longer finds a buffer, too.
+    // Round up to a power of two, so that a slightly larger write can reuse the buffer.
     const size = bytes <= BUFFER_BYTES_MIN ? BUFFER_BYTES_MIN : 2 ** Math.ceil(Math.log2(bytes));
     const buffer = new Uint8Array(new SharedArrayBuffer(size));
     return { buffer, view: new DataView(buffer.buffer) };

@@ -1,7 +1,7 @@
 /**
- * Says where each entry of the log lies. There is one item for each group that has entries. To read
- * an entry, the whole group is read and verified. An item takes 16 bytes, and a group takes at
- * least 512. So the index is never larger than 1/32 of the log.
+ * Maps log indexes to locations on disk, with one item per group that contains entries. Reading an
+ * entry reads and verifies its whole group. An item takes 16 bytes and a group at least 512, so the
+ * index never exceeds 1/32 of the log's size.
  */
 import { SECTOR_BYTES } from "./log-format.ts";
 
@@ -11,9 +11,8 @@ export interface GroupLocation {
 }
 
 /**
- * A location is stored as one number: the segment's number times `SECTORS`, plus the number of the
- * sector in its file. This is a safe integer if segment numbers are below 2^28 and files are
- * smaller than 8 GiB.
+ * A location is packed into one number: the segment number times `SECTORS`, plus the sector within
+ * the file. This is a safe integer for segment numbers below 2^28 and files smaller than 8 GiB.
  */
 const SECTORS = 2 ** 24;
 
@@ -27,9 +26,9 @@ export class GroupIndex {
   }
 
   /**
-   * Adds a group after the others. `firstIndex` is the first index of the entries that the group
-   * leaves at the end of the log. Items that begin at this index or later are removed, because the
-   * group replaces their entries.
+   * Appends a group. `firstIndex` is the first index of the entries that the group leaves at the
+   * end of the log. Items starting at or after it are removed, because the group replaces their
+   * entries.
    */
   push(firstIndex: number, location: GroupLocation): void {
     this.truncate(firstIndex);
@@ -39,12 +38,12 @@ export class GroupIndex {
     this.#count++;
   }
 
-  /** Removes the items that begin at `index` or later. */
+  /** Removes the items that start at or after `index`. */
   truncate(index: number): void {
     while (this.#count > 0 && this.#firstIndexes[this.#count - 1]! >= index) this.#count--;
   }
 
-  /** Corrects the locations after the group at `from` and all later groups were copied to `to`. */
+  /** Updates the locations after the groups from `from` onward were copied to `to`. */
   move(from: GroupLocation, to: GroupLocation): void {
     const start = from.segment * SECTORS + from.offset / SECTOR_BYTES;
     const moved = to.segment * SECTORS + to.offset / SECTOR_BYTES - start;
@@ -65,7 +64,7 @@ export class GroupIndex {
     this.#count -= drop;
   }
 
-  /** Returns the item whose group has the entry at `index`, or -1 if there is none. */
+  /** Returns the item whose group contains the entry at `index`, or -1 if there is none. */
   find(index: number): number {
     let low = 0;
     let high = this.#count;

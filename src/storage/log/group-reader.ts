@@ -1,7 +1,7 @@
 /**
- * Reads groups of the log while the log is in use. Callers often ask for slices that are smaller
- * than a group. So the last group is kept in memory, and each group is read from the disk only
- * once. The same memory is used for the next group, which saves work for the garbage collector.
+ * Reads groups from a live log. Callers often request slices smaller than a group, so the last
+ * group is cached to read each from disk only once. Its memory is reused for the next group, which
+ * reduces GC pressure.
  */
 import type { FileSystem } from "../../host/file-system.ts";
 import { GROUP_HEADER_BYTES, GroupBuffer, decodeGroup, readGroupHeader, storedBytes, verifyGroup } from "./log-format.ts";
@@ -13,7 +13,7 @@ export class GroupReader {
   readonly #header = new Uint8Array(GROUP_HEADER_BYTES);
   readonly #stored = new GroupBuffer();
   readonly #decoded = new GroupBuffer();
-  /** The group that was read last. */
+  /** The most recently read group. */
   #group: Uint8Array | undefined;
   #nonce = 0;
   #segment = 0;
@@ -24,11 +24,11 @@ export class GroupReader {
   }
 
   /**
-   * Returns the group at `offset`, with its header. It is a view that is valid until the next call.
-   * Throws CORRUPT if there is no valid group.
+   * Returns the group at `offset`, including its header, as a view that is valid until the next
+   * call. Throws CORRUPT if there is no valid group.
    */
   read(segment: Segment, offset: number): Uint8Array {
-    // The group in memory is still correct, because no place of a segment is written twice.
+    // The cached group is still valid, because no offset in a segment is written twice.
     const isSame = this.#segment === segment.number && this.#nonce === segment.nonce && this.#offset === offset;
     if (isSame && this.#group !== undefined) return this.#group;
     this.#group = undefined;

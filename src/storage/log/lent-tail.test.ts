@@ -7,12 +7,12 @@ import { SimulatedCrash, type SimFileSystem } from "../../testing/simulated/sim-
 import type { Storage } from "../storage.ts";
 import { entry, meta, nameImage, newSim, openSim, plain, readAll } from "../test/fixture.ts";
 
-/** Writes to a new log as a member does that is alone. */
+/** Writes to a new log as the only member of a cluster does. */
 class Writer {
   readonly acknowledged: Entry[] = [];
-  /** How many entries the caller's thread has written. */
+  /** Number of entries appended inline, on the caller's thread. */
   atOnce = 0;
-  /** Each reading of the clock moves it by this much, and so each write takes this long. */
+  /** How far each clock reading advances the clock, and therefore the duration of each write. */
   stepMs = 0;
   nowMs = 0;
   storage!: Storage;
@@ -31,7 +31,7 @@ class Writer {
     return Promise.race([work, this.#crash]);
   }
 
-  /** Returns how many of the entries the caller's thread has written. */
+  /** Returns how many of the entries were appended inline. */
   async write(count: number, payloadBytes = 300): Promise<number> {
     const before = this.atOnce;
     for (let left = count; left > 0; left--) {
@@ -45,7 +45,7 @@ class Writer {
   }
 }
 
-/** Cuts the power, and fails if an acknowledged entry is missing. Only the next one may be there too. */
+/** Cuts the power and fails if an acknowledged entry is missing. At most one more entry may be present. */
 async function checkAfterCrash(fileSystem: SimFileSystem, { acknowledged }: Writer, segmentBytes: number): Promise<void> {
   fileSystem.clearFaults();
   fileSystem.crash();
@@ -61,7 +61,7 @@ async function checkAfterCrash(fileSystem: SimFileSystem, { acknowledged }: Writ
 
 const LARGE = 4 << 20;
 
-test("the disk thread knows all that the node has written, across reports and segments", async () => {
+test("the disk thread knows about every inline append, across reports and segments", async () => {
   const fileSystem = newSim();
   const writer = await new Writer().open(fileSystem, 400 << 10);
   const { storage } = writer;
@@ -72,7 +72,7 @@ test("the disk thread knows all that the node has written, across reports and se
   await checkAfterCrash(fileSystem, writer, 400 << 10);
 });
 
-test("a crash at any file operation loses nothing that the node has written and acknowledged itself", async () => {
+test("a crash at any file operation loses no acknowledged inline append", async () => {
   const live = async (fileSystem: SimFileSystem, writer: Writer): Promise<void> => {
     await writer.open(fileSystem, 8_192);
     await writer.write(30);
@@ -94,7 +94,7 @@ test("a crash at any file operation loses nothing that the node has written and 
   }
 });
 
-test("space that was asked for before another request is not used", async () => {
+test("space requested before another request is not used", async () => {
   const fileSystem = newSim();
   const writer = await new Writer().open(fileSystem, LARGE);
   const { storage } = writer;
@@ -102,7 +102,7 @@ test("space that was asked for before another request is not used", async () => 
   await readAll(storage);
   const [first, second] = [entry(21, 1), entry(22, 1)];
   assert.equal(storage.appendAtOnce!([first]), false);
-  // The answer about the space lies between the two appends, and names the place of the second.
+  // The reply about the space falls between the two appends, and names the second one's position.
   await Promise.all([first, second].map((one) => storage.append({ vote: undefined, entries: [one] })));
   writer.acknowledged.push(first, second);
   assert.equal(await writer.write(3), 2);
@@ -110,7 +110,7 @@ test("space that was asked for before another request is not used", async () => 
 });
 
 for (const operation of ["write", "dataSync"] as const) {
-  test(`a ${operation} that fails in the node's thread ends the storage`, async () => {
+  test(`a ${operation} that fails in the node's thread fails the storage`, async () => {
     const fileSystem = newSim();
     const writer = await new Writer().open(fileSystem, 8_192 * 4);
     assert.ok((await writer.write(20)) > 0);
@@ -120,7 +120,7 @@ for (const operation of ["write", "dataSync"] as const) {
     await checkAfterCrash(fileSystem, writer, 8_192 * 4);
   });
 
-  test(`after a ${operation} without space in the node's thread, the log goes on in the spare`, async () => {
+  test(`after a ${operation} runs out of space in the node's thread, the log continues in the spare`, async () => {
     const fileSystem = newSim();
     const writer = await new Writer().open(fileSystem, 8_192 * 4);
     assert.ok((await writer.write(20)) > 0);
@@ -131,7 +131,7 @@ for (const operation of ["write", "dataSync"] as const) {
   });
 }
 
-test("the node acknowledges nothing that it has written to a file which somebody has removed", async () => {
+test("the node acknowledges no inline append to a file that has been removed", async () => {
   const fileSystem = newSim();
   const writer = await new Writer().open(fileSystem, LARGE);
   assert.ok((await writer.write(20)) > 0);
@@ -139,7 +139,7 @@ test("the node acknowledges nothing that it has written to a file which somebody
   await assert.rejects(writer.write(1), (error) => EngineError.is(error, "DISK_FAILED"));
 });
 
-test("the disk thread writes what is long, and everything on a disk that is slow or has stalled in the last minute", async () => {
+test("the disk thread handles large writes, and all writes on a disk that is slow or stalled in the last minute", async () => {
   const writer = await new Writer().open(newSim(), LARGE);
   assert.equal(await writer.write(10), 0, "the disk has not proved itself yet");
   await writer.write(10);

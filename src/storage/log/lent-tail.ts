@@ -1,18 +1,20 @@
 /**
- * Lets a node append to its log in its own thread. This saves two wakings of threads, which are a
- * quarter of a write's time on a quick disk. The price is that the node does nothing else during the
- * sync. So only a member without other members asks for this, and only while its disk is quick.
+ * Inline append: lets a node append to its log from its own thread. This saves two thread wakeups,
+ * a quarter of the write latency on a fast disk, but blocks the node during the sync. It is
+ * therefore used only in a single-member cluster, and only while the disk is fast.
  *
- * A group holds the records of one sync. The disk thread keeps the log, and lends only the prepared
- * space behind the last group:
+ * A group holds the records of one sync. The disk thread still owns the log, and grants only the
+ * preallocated space after the last group:
  *
- *   1. The node sends a "tail" request behind an append. The answer says where the next group goes.
- *   2. The node writes and syncs groups there, through a descriptor of its own.
- *   3. From time to time another "tail" request reports how far it has written. The disk thread
- *      reads these groups and adds them to its index. Its answer lends further space.
- *   4. Before any other request, a last report ends the loan. So there is one writer at a time.
+ *   1. The node sends a "tail" request after an append. The response says where the next group
+ *      goes.
+ *   2. The node writes and syncs groups there through its own file descriptor.
+ *   3. Periodically, another "tail" request reports how far it has written. The disk thread reads
+ *      and indexes those groups, and its response grants more space.
+ *   4. Before any other request, a final report ends the grant, so there is only one writer at a
+ *      time.
  *
- * The groups are the same as those of the disk thread, so recovery needs no report.
+ * The groups are identical to those the disk thread writes, so recovery does not depend on reports.
  */
 import type { Entry } from "../../core/raft/entry.ts";
 import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
@@ -27,7 +29,7 @@ import {
 } from "./log-format.ts";
 import { checkThere } from "./segment.ts";
 
-/** The space that is lent: from `offset` up to `end` in the segment that is in use. */
+/** The space granted for inline appends: from `offset` to `end` in the active segment. */
 export interface LogTail {
   readonly path: string;
   readonly segment: number;
@@ -39,37 +41,43 @@ export interface LogTail {
   readonly groupNumber: number;
 }
 
-/** Tells the disk thread what was done with the space since the last report. */
+/** Reports to the disk thread how the space was used since the last report. */
 export interface TailReport {
-  /** The length of the groups that were written and synced, in whole sectors. */
+  /** Size of the groups that were written and synced, in whole sectors. */
   readonly bytes: number;
-  /** The call that has failed while the next group was written. */
+  /** The call that failed while writing the next group. */
   readonly failure?: Pick<FileError, "operation" | "path" | "errno"> | undefined;
 }
 
-/** The node's thread needs these to write to the log itself. */
+/** What the node's thread needs for inline appends. */
 export interface TailHost {
   readonly fileSystem: FileSystem;
   /** Returns monotonic milliseconds. */
   now(): number;
-  /** Tells whether the disk thread must make the next write. Only the simulator needs this. */
+  /** Returns whether the next write must go through the disk thread. Used only by the simulator. */
   refuses?(): boolean;
 }
 
-/** Sends a report, and calls `onAnswer` with the space that the disk thread lends now. */
+/** Sends a report, and calls `onAnswer` with the space that the disk thread now grants. */
 type SendReport = (report: TailReport, onAnswer: (tail: LogTail | undefined) => void) => void;
 
-/** A longer group goes to the disk thread, so that the node can work while it is written. */
+/** Larger groups go to the disk thread, so that the node can work while they are written. */
 const GROUP_BYTES_MAX = 32 << 10;
-/** A report is sent after this many bytes. The disk thread reads 256 short groups in a millisecond. */
+/** Bytes between reports. The disk thread reads 256 small groups per millisecond. */
 const REPORT_BYTES = 128 << 10;
-/** A disk is quick while the mean of its last syncs is below this. If syncs take longer, two wakings hardly count. */
+/**
+ * A disk counts as fast while its mean sync latency is below this. With slower syncs, two wakeups
+ * are negligible.
+ */
 const QUICK_MS = 1;
-/** Each sync has this share in the mean. The mean begins at 2 ms, so a disk needs at least eleven syncs to count as quick. */
+/**
+ * Weight of each sync in the moving average. The average starts at 2 ms, so a disk needs at least
+ * eleven syncs to count as fast.
+ */
 const NEWEST_SHARE = 1 / 16;
-/** A longer sync counts as this long in the mean. A thread that lost its processor once says little about the disk. */
+/** Samples are capped at this value, because a thread that was preempted once says little about the disk. */
 const COUNTED_MS_MAX = 4;
-/** After a sync that took longer than STALL_MS, the disk thread makes all syncs for BACKOFF_MS. */
+/** After a sync slower than STALL_MS, the disk thread performs all syncs for BACKOFF_MS. */
 const STALL_MS = 250;
 const BACKOFF_MS = 60_000;
 
@@ -81,11 +89,11 @@ interface Loan {
   groupNumber: number;
 }
 
-/** The node's side of the loan. */
+/** The node's side of inline append. */
 export class LentTail {
-  /** The bytes that were written here, and that the disk thread has not yet confirmed to know. */
+  /** Bytes written inline that the disk thread has not acknowledged yet. */
   unknownBytes = 0;
-  /** How long the last write took here, in milliseconds. */
+  /** Latency of the last inline append, in milliseconds. */
   lastMs = 0;
   readonly #host: TailHost;
   readonly #send: SendReport;
@@ -94,7 +102,7 @@ export class LentTail {
   readonly #encoded = new GroupBuffer();
   #loan: Loan | undefined;
   #unreportedBytes = 0;
-  /** Counts the ends of loans. An answer to a report from before the last end lends nothing. */
+  /** Counts ended grants, so that the response to a report from an earlier grant is ignored. */
   #ends = 0;
   #meanMs = 2 * QUICK_MS;
   #backoffUntil = Number.NEGATIVE_INFINITY;
@@ -104,26 +112,26 @@ export class LentTail {
     this.#send = send;
   }
 
-  /** Notes how long a sync of the log took, in whichever thread. */
+  /** Records the latency of a log sync in either thread. */
   onSync(ms: number): void {
     this.#meanMs += (Math.min(ms, COUNTED_MS_MAX) - this.#meanMs) * NEWEST_SHARE;
     if (ms > STALL_MS) this.#backOff();
   }
 
-  /** Tells whether records of this length are better written here than in the disk thread. */
+  /** Returns whether records of this size should be appended inline rather than by the disk thread. */
   suits(recordBytes: number): boolean {
     if (GROUP_HEADER_BYTES + recordBytes > GROUP_BYTES_MAX || this.#meanMs >= QUICK_MS) return false;
     return this.#host.now() >= this.#backoffUntil && this.#host.refuses?.() !== true;
   }
 
-  /** Asks for the space. At most one request may be under way, and it must be an append. */
+  /** Requests the space. At most one request may be in flight, and it must be an append. */
   borrow(): void {
     this.#report(undefined);
   }
 
   /**
-   * Writes and syncs entries for which suits() is true. Returns false if they are not durable. Then they
-   * must be sent to the disk thread, which also deals with a failure.
+   * Writes and syncs entries for which suits() is true. Returns false if they are not durable, in
+   * which case they must be sent to the disk thread, which also handles any failure.
    */
   write(entries: readonly Entry[], recordBytes: number): boolean {
     const loan = this.#loan;
@@ -142,7 +150,7 @@ export class LentTail {
       if (!FileError.is(error)) throw error;
       const { operation, path, errno } = error;
       this.#backOff();
-      // If the file could not be opened, for example for lack of descriptors, nothing is harmed.
+      // A failure to open the file, for example for lack of descriptors, does no damage.
       this.end(loan.file === undefined ? undefined : { operation, path, errno });
       return false;
     }
@@ -156,7 +164,7 @@ export class LentTail {
     return true;
   }
 
-  /** Ends the loan, also one that is only asked for. It must be called before any other request is sent. */
+  /** Ends the grant, even if it is still pending. Must be called before any other request is sent. */
   end(failure?: TailReport["failure"]): void {
     if (this.#unreportedBytes > 0 || failure !== undefined) this.#report(failure);
     this.#ends++;
@@ -165,7 +173,7 @@ export class LentTail {
     try {
       file?.close();
     } catch (error) {
-      // Everything that was acknowledged is synced already. So an error here does no harm.
+      // Everything acknowledged is already synced, so an error here is harmless.
       if (!FileError.is(error)) throw error;
     }
   }

@@ -1,16 +1,13 @@
 /**
- * Checks that every log makes. A write must not leave a gap or go back to a lower term. It must not
- * replace entries up to the base, because these are committed.
+ * Write validation shared by all log implementations. A write must not leave a gap, regress to a
+ * lower term, or replace entries at or below the base, which are committed.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import type { LogWrite } from "../storage.ts";
 import type { TermRuns } from "./term-runs.ts";
 
-/**
- * Returns the error for a wrong write, and undefined for a good one. `log` is undefined while the
- * log has no base.
- */
+/** Returns the error for an invalid write, or undefined. `log` is undefined while the log has no base. */
 export function checkLogWrite(
   log: { readonly base: SnapshotMeta; readonly lastIndex: number; readonly terms: TermRuns } | undefined,
   write: LogWrite,

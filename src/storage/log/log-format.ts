@@ -1,10 +1,10 @@
 /**
- * The bytes of the log. The log consists of groups, and each group has records. One group is what
- * one sync makes durable. docs/formats.md describes every byte. This code makes no file calls.
+ * The on-disk format of the log: a sequence of groups of records, where a group is what one sync
+ * makes durable. docs/formats.md describes every byte. This file performs no I/O.
  *
- * A group begins at the start of a sector. So no sector of an acknowledged group is ever written
- * again. A group has one CRC for its header, its records and its place in the log. So a group that
- * was copied, moved or left over from another segment is not valid.
+ * Groups are sector-aligned, so no sector of an acknowledged group is ever rewritten. One CRC
+ * covers a group's header, records and position in the log, so a group that was copied, moved or
+ * left over from another segment is invalid.
  *
  *   header, 32 bytes, little-endian         record: 8 bytes of header, then its bytes
  *    0  u32  magic                           0  u32  bytes
@@ -17,17 +17,17 @@
  *   24  u32  nonce of the segment
  *   28  u32  zero
  *
- * From version 2 on, a group is stored in pieces of 504 bytes, and each sector ends with a stamp:
+ * Since version 2, a group is stored in pieces of 504 bytes, and each sector ends with a stamp:
  *
  *   504  u32  nonce of the segment
  *   508  u32  nonce XOR a hash of the sector's position; complemented in the group's last sector
  *
- * Stamps tell a torn write from corruption. A sector is written atomically, so after a power loss it
- * either has this segment's stamp or is unwritten: all zeros, or stamped for the segment whose file
- * was recycled. Anything else is damage.
+ * Stamps distinguish a torn write from corruption. A sector is written atomically, so after a power
+ * loss it either has this segment's stamp or is unwritten: all zeros, or stamped for the segment
+ * whose file was recycled. Anything else is corruption.
  *
  * The header, the CRC and the stamps stay the same in all later versions. Only the meaning of the
- * records may change, so that an old version can tell a newer format from a damaged file.
+ * records may change, so that an old version can distinguish a newer format from a corrupt file.
  */
 import { encodeJson } from "../../host/text.ts";
 import { crc32 } from "node:zlib";
@@ -40,12 +40,12 @@ const STAMP_AT = SECTOR_BYTES - 8;
 export const GROUP_HEADER_BYTES = 32;
 export const LOG_RECORD_HEADER_BYTES = 8;
 /**
- * The most bytes that the records of one group can have. The header has space for a larger number,
- * but the group must fit into memory.
+ * Maximum total size of a group's records. The header could express more, but the group must fit in
+ * memory.
  */
 export const GROUP_BYTES_MAX: number = 1024 * 1024 * 1024;
 
-/** The letters "dlog" as a little-endian number. It is not zero, so zeros are never a group. */
+/** "dlog" as a little-endian number. It is nonzero, so zeros never parse as a group. */
 const MAGIC = 0x676f6c64;
 
 export type GroupKind = "head" | "data";
@@ -56,8 +56,8 @@ export const RECORD_BASE = 3;
 export const RECORD_HEAD = 4;
 
 /**
- * The place of a group. Each segment has a random nonce that no caller knows. So no value that a
- * caller stores can look like a valid group.
+ * The position of a group. Each segment has a random nonce that callers never see, so no stored
+ * value can pass for a valid group.
  */
 export interface GroupPlace {
   readonly segment: number;
@@ -81,7 +81,7 @@ export interface NewGroup {
   readonly version?: number;
 }
 
-/** The checksum begins with the place, in 16 bytes, and the header without its CRC. */
+/** The checksum starts with the 16-byte position, followed by the header without its CRC. */
 const SALT_BYTES = 16;
 const salted = new Uint8Array(SALT_BYTES + GROUP_HEADER_BYTES);
 const saltedView = new DataView(salted.buffer);
@@ -132,8 +132,8 @@ export function storedBytes(version: number, groupBytes: number): number {
 }
 
 /**
- * Joins the parts of a group, seals it and stamps its sectors. The first part begins with space for
- * the header. Returns the bytes to write, in memory from `buffer`.
+ * Joins the parts of a group, seals it and stamps its sectors. The first part starts with space for
+ * the header. Returns the bytes to write, backed by `buffer`.
  */
 export function encodeGroup(group: Required<NewGroup>, parts: readonly Uint8Array[], buffer: GroupBuffer): Uint8Array {
   let bytes = 0;
@@ -150,7 +150,7 @@ export function encodeGroup(group: Required<NewGroup>, parts: readonly Uint8Arra
   const view = new DataView(stored.buffer, stored.byteOffset, stored.byteLength);
   const { nonce, offset } = group.place;
   const last = stored.byteLength / SECTOR_BYTES - 1;
-  // Backwards, so that no piece is overwritten before it has moved.
+  // Iterate backward, so that no piece is overwritten before it has moved.
   for (let sector = last; sector >= 0; sector--) {
     const start = sector * SECTOR_BYTES;
     if (sector > 0) stored.copyWithin(start, sector * STAMP_AT, (sector + 1) * STAMP_AT);
@@ -206,7 +206,7 @@ export function stampedBytes(nonce: number, sectors: Uint8Array): number {
 }
 
 /**
- * Reads the header at the start of `bytes`, but does not check the CRC. Returns undefined if the
+ * Parses the header at the start of `bytes` without checking the CRC. Returns undefined if the
  * bytes do not look like a header.
  */
 export function readGroupHeader(bytes: Uint8Array): GroupHeader | undefined {
@@ -222,7 +222,7 @@ export function readGroupHeader(bytes: Uint8Array): GroupHeader | undefined {
   return { version, kind: kind === 1 ? "head" : "data", number, nonce: view.getUint32(24, true), recordBytes };
 }
 
-/** Returns true if `group`, with its header, is what was written at `place`. */
+/** Returns whether `group`, including its header, is what was written at `place`. */
 export function verifyGroup(place: GroupPlace, group: Uint8Array): boolean {
   const stored = new DataView(group.buffer, group.byteOffset, GROUP_HEADER_BYTES).getUint32(12, true);
   return crc32(group.subarray(GROUP_HEADER_BYTES), checksumBegin(place, group)) === stored;
@@ -236,7 +236,7 @@ export function wholeSectors(bytes: number): number {
   return Math.floor(bytes / SECTOR_BYTES) * SECTOR_BYTES;
 }
 
-/** Writes the header of a record. Returns the offset at which the record's bytes begin. */
+/** Writes a record header and returns the offset of the record's payload. */
 export function writeRecordHeader(
   view: DataView,
   offset: number,
@@ -247,7 +247,7 @@ export function writeRecordHeader(
   return offset + LOG_RECORD_HEADER_BYTES;
 }
 
-/** Makes a group with one record, whose bytes are JSON. sealGroup() must still write its header. */
+/** Creates a group with one JSON record. sealGroup() must still write its header. */
 export function jsonGroup(kind: number, value: object): Uint8Array {
   const json = encodeJson(value);
   const group = new Uint8Array(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES + json.byteLength);

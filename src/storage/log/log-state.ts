@@ -1,8 +1,8 @@
 /**
- * Reads the records of a log in order, and keeps what they say: the vote, the base, the first and
- * the last index, and the terms. The running log and its recovery both use this code, so they
- * cannot disagree. An entry at or below the last index replaces the entry with its index and all
- * after it (Raft 5.3). The files are not cut for this.
+ * Folds log records, in order, into the vote, the base, the first and last index, and the terms.
+ * The live log and recovery share this code, so they cannot disagree. An entry at or below the last
+ * index replaces the entry at that index and all that follow (Raft 5.3), without truncating the
+ * files.
  */
 import { decodeJson, encodeText } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
@@ -12,41 +12,35 @@ import type { Vote } from "../../core/raft/ready.ts";
 import { TermRuns } from "./term-runs.ts";
 import { RECORD_BASE, RECORD_ENTRY, LOG_RECORD_HEADER_BYTES, RECORD_VOTE, writeRecordHeader } from "./log-format.ts";
 
-/**
- * Matches the names of record stores. The names of this package's stores begin with "store", and
- * those of users' own stores begin with "module".
- */
+/** Matches record store names. Built-in stores start with "store", and custom stores with "module". */
 export const STORE_NAME: RegExp = /^(?:store|module)-[0-9a-f]{16}$/;
 
 /**
- * The state from which recovery starts. It is in the record store with the name `store`. If `store`
- * is null, it is the state with which the cluster was founded.
+ * The state from which recovery starts, held in the record store named `store`. If `store` is null,
+ * it is the cluster's bootstrap state.
  */
 export interface LogBase {
   readonly meta: SnapshotMeta;
   readonly store: string | null;
 }
 
-/**
- * The only record in the first group of a segment. It has all that was known about the log before
- * the segment.
- */
+/** The only record in a segment's first group. It summarizes the log before the segment. */
 export interface SegmentHead {
   readonly segment: number;
   /**
-   * The number of the segment before this one. It is 0 if the log begins here. Segments with a
-   * number between the two do not count any more, because this one has replaced them.
+   * The number of the preceding segment, or 0 if the log starts here. Segments numbered in between
+   * are obsolete, because this one replaced them.
    */
   readonly previous: number;
   readonly lastIndex: number;
   readonly lastTerm: number;
   readonly vote: { readonly term: number; readonly votedFor: string | null };
   readonly base: LogBase;
-  /** The version of the program that has made the segment. createSegment() sets it. */
+  /** The d-engine version that created the segment. Set by createSegment(). */
   readonly writtenBy?: string | undefined;
 }
 
-/** Gets each entry that fold() reads, after the state has changed. */
+/** Receives each entry that fold() reads, after the state is updated. */
 export interface RecordObserver {
   onEntry(record: { readonly index: number; readonly bytes: Uint8Array; readonly offset: number; readonly end: number }): void;
 }
@@ -70,8 +64,8 @@ export class LogState {
 
   /**
    * Applies the records of one group to the state. Returns the first index of the entries that the
-   * group leaves at the end of the log, or Infinity if the group has no entries. If a record is
-   * wrong, it returns a text that says why. The state must not be used after that.
+   * group leaves at the end of the log, or Infinity if it has no entries. For an invalid record,
+   * returns a description of the problem, after which the state must not be used.
    */
   fold(bytes: Uint8Array, start: number, observer?: RecordObserver): number | string {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
@@ -125,7 +119,7 @@ export class LogState {
     return this.terms.lastTerm;
   }
 
-  /** Returns the head for a new segment after `previous`, in which the log goes on. */
+  /** Returns the head of a new segment that continues the log after `previous`. */
   nextHead(previous: number): SegmentHead {
     const { vote, base, lastIndex, lastTerm } = this;
     return {
@@ -139,18 +133,18 @@ export class LogState {
   }
 
   /**
-   * Begins the log after this entry, because the term of the entry before it is not known.
+   * Starts the log after this entry, because the term of the preceding entry is unknown.
    *
-   * This happens if the power is lost while old segments are removed one after another. The first
-   * segment that is left may then have an entry that replaces an entry of a removed segment. Such
-   * an entry is at or below the base. Otherwise the older segments would still be there.
+   * This happens after a power loss while old segments are being removed one by one. The first
+   * remaining segment may then contain an entry that replaces one in a removed segment. Such an
+   * entry is at or below the base, or the older segments would still exist.
    */
   #beginAt(index: number, term: number): void {
     this.terms = new TermRuns([{ index, term }]);
     this.firstIndex = index + 1;
   }
 
-  /** Forgets the entries before `firstIndex`. */
+  /** Discards the entries before `firstIndex`. */
   discardBefore(firstIndex: number): void {
     this.terms.discardBefore(firstIndex);
     this.firstIndex = firstIndex;
@@ -164,7 +158,7 @@ export function voteRecordBytes(vote: Vote): number {
   return LOG_RECORD_HEADER_BYTES + VOTE_BYTES + (vote.votedFor === undefined ? 0 : encodeText(vote.votedFor).byteLength);
 }
 
-/** Writes the record of a vote. Returns the offset at which the next record begins. */
+/** Writes a vote record and returns the offset of the next record. */
 export function writeVoteRecord(view: DataView, offset: number, vote: Vote): number {
   const votedFor = encodeText(vote.votedFor ?? "");
   const at = writeRecordHeader(view, offset, { kind: RECORD_VOTE, bytes: VOTE_BYTES + votedFor.byteLength });
@@ -198,9 +192,7 @@ export function readSegmentHead(value: object | undefined): SegmentHead | undefi
   return { ...(head as SegmentHead), base };
 }
 
-/**
- * Checks everything but the configuration. A checksum already shows that it is what was written.
- */
+/** Validates everything but the configuration, whose integrity a checksum already guarantees. */
 export function isSnapshotMeta(value: unknown): value is SnapshotMeta {
   if (typeof value !== "object" || value === null) return false;
   const meta = value as Partial<SnapshotMeta>;

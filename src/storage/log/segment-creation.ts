@@ -1,7 +1,7 @@
 /**
- * Creates the segments of the log and of record stores. The head of a segment is written and
- * synced while the file has another name. Then the file is renamed. So a file with a segment's name
- * always has a complete head, even after a power loss.
+ * Creates segments for the log and for record stores. The head is written and synced under a
+ * temporary name before the file is renamed, so a file with a segment's name always has a complete
+ * head, even after a power loss.
  */
 import type { FileHandle, FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
@@ -16,28 +16,25 @@ export interface SegmentLogOptions {
   readonly directory: string;
   readonly segmentBytes: number;
   readonly random: Random;
-  /** Returns monotonic milliseconds, to measure how long disk operations take. */
+  /** Returns monotonic milliseconds, for measuring disk latency. */
   now(): number;
 }
 
-/** The name of a file until its head is synced. */
+/** A file's temporary name until its head is synced. */
 export const HEAD_TEMP_NAME = "head.tmp";
 
-/** Says what a new segment file holds. */
+/** The contents of a new segment file. */
 export interface NewSegment<Head extends { readonly segment: number }> {
   readonly head: Head;
   readonly groupNumber: number;
   readonly version: number;
-  /** The path of a file that becomes the segment. If it is undefined, a new file is made. */
+  /** The path of an existing file to reuse for the segment. If undefined, a new file is created. */
   readonly from?: string | undefined;
-  /**
-   * Writes more groups after the head, before the file gets its name. Returns the offset at which
-   * they end.
-   */
+  /** Writes more groups after the head, before the rename. Returns their end offset. */
   fill?(file: FileHandle, place: { readonly segment: number; readonly nonce: number; readonly offset: number }): number;
 }
 
-/** Creates a segment of the log. Returns it when its file has its name, open for writing. */
+/** Creates a log segment and returns it, renamed and open for writing. */
 export function createSegment(options: SegmentLogOptions, made: NewSegment<SegmentHead>): Segment {
   const { head } = made;
   const path = segmentPath(options.directory, head.segment);
@@ -45,7 +42,7 @@ export function createSegment(options: SegmentLogOptions, made: NewSegment<Segme
   return { ...file, version: made.version, head, mayBeFirst: true };
 }
 
-/** Creates the file of a segment, whose head is a record of the given kind. */
+/** Creates a segment file whose head is a record of the given kind. */
 export function createSegmentFile<Head extends { readonly segment: number }>(
   options: Pick<SegmentLogOptions, "fileSystem" | "directory" | "random">,
   made: NewSegment<Head>,
@@ -75,7 +72,7 @@ export function createSegmentFile<Head extends { readonly segment: number }>(
     return { number, path, nonce, headBytes, usedBytes, fileBytes, file };
   } catch (error) {
     file.close();
-    // If the disk is full, the next attempt needs the space that this one has taken.
+    // On a full disk, the next attempt needs the space that this one took.
     if (made.from === undefined && isNoSpace(error)) fileSystem.remove(temporary);
     throw error;
   }

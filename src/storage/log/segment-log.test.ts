@@ -4,7 +4,7 @@ import { SimulatedCrash } from "../../testing/simulated/sim-file-system.ts";
 import type { Entry } from "../../core/raft/entry.ts";
 import { entry, meta, nameImage, newSim, openSim, plain, readAll } from "../test/fixture.ts";
 
-test("a new segment begins when the last one is full, and a spare file of zeros is ready", async () => {
+test("a new segment starts when the last is full, with a zeroed spare file ready", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem, { segmentBytes: 8192 });
   await storage.found(meta());
@@ -17,7 +17,7 @@ test("a new segment begins when the last one is full, and a spare file of zeros 
   assert.deepEqual(plain(await readAll(storage)), plain(Array.from({ length: 60 }, (_, at) => entry(at + 1, 1, 400))));
 });
 
-test("a group that is larger than a segment gets a longer segment", async () => {
+test("a group larger than a segment gets a larger segment", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem, { segmentBytes: 4096 });
   await storage.found(meta());
@@ -29,7 +29,7 @@ test("a group that is larger than a segment gets a longer segment", async () => 
   assert.deepEqual(plain(await readAll(reopened.storage)), plain(entries));
 });
 
-test("writes that are made during a sync share the next sync", async () => {
+test("writes made during a sync share the next sync (group commit)", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem, { background: false, segmentBytes: 1024 * 1024 });
   await storage.found(meta());
@@ -38,7 +38,7 @@ test("writes that are made during a sync share the next sync", async () => {
   assert.ok(fileSystem.counts.dataSync - before <= 4, String(fileSystem.counts.dataSync - before));
 });
 
-test("an acknowledged write is on the disk, even if everything unsynced is lost", async () => {
+test("an acknowledged write is on disk even if everything unsynced is lost", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem);
   await storage.found(meta());
@@ -81,7 +81,7 @@ test("recovery returns the last entry even if it is larger than tailBytesMax", a
   assert.deepEqual(plain(reopened.recovered.log!.tail), plain(entries.slice(2)));
 });
 
-test("a group is read from the disk only once, even if it is requested in many slices", async () => {
+test("a group is read from disk only once, even if requested in many slices", async () => {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem, { background: false });
   await storage.found(meta());
@@ -91,7 +91,7 @@ test("a group is read from the disk only once, even if it is requested in many s
   const found: Entry[] = [];
   while (found.length < entries.length) {
     found.push(...(await storage.read({ from: found.length + 1, through: 20, bytesMax: 500 })));
-    // The group is damaged on the disk now. If it was read again, the read would fail.
+    // Corrupt the group on disk, so that rereading it would fail.
     if (found.length < 4) fileSystem.flipBit(path!, 3000, 1);
   }
   assert.deepEqual(plain(found), plain(entries));
@@ -110,7 +110,7 @@ test("many restarts keep only one copy of the log", async () => {
   }
 });
 
-test("of a long segment only the last group is copied, and a power loss at any step of that loses nothing", async () => {
+test("only the last group of a large segment is copied, and a power failure at any step loses nothing", async () => {
   const options = { background: false, segmentBytes: 4 << 20 };
   const written = newSim();
   const { storage } = await openSim(written, options);
@@ -130,7 +130,7 @@ test("of a long segment only the last group is copied, and a power loss at any s
     const { storage: reopened } = await openSim(fileSystem, options);
     assert.deepEqual(reopened.recovered.log!.vote, { term: 2, votedFor: "x" });
     assert.deepEqual(plain(await readAll(reopened)), plain(entries));
-    // The new entry replaces one that lies in the segment that has stayed.
+    // The new entry replaces one in the retained segment.
     await reopened.append({ vote: { term: 3, votedFor: "y" }, entries: [entry(2, 3)] });
     assert.deepEqual(
       plain(await readAll((await openSim(fileSystem.durableCopy(), options)).storage)),
@@ -144,19 +144,19 @@ test("of a long segment only the last group is copied, and a power loss at any s
   }
 });
 
-test("a write is refused at once if too many bytes wait for the disk, and nothing of it is written", async () => {
+test("a write is rejected immediately, with nothing written, if too many bytes are waiting for the disk", async () => {
   const { storage } = await openSim(newSim(), { background: false, gatheredBytesMax: 20_000 });
   await storage.found(meta());
   const outcomes: Promise<void>[] = [];
   for (let index = 1; index <= 5; index++) outcomes.push(storage.append({ vote: undefined, entries: [entry(index, 1, 10_000)] }));
-  // Two appends are with the disk, and two are gathered.
+  // Two appends are in flight, and two are buffered.
   await assert.rejects(outcomes[4]!, { code: "OVERLOADED" });
   await Promise.all(outcomes.slice(0, 4));
   assert.equal(storage.lastIndex, 4);
   await storage.append({ vote: undefined, entries: [entry(5, 1)] });
 });
 
-test("a discarded segment becomes a spare file, and its old contents are never read as entries of the next segment", async () => {
+test("a discarded segment becomes a spare, and its old contents are never read as entries of the next segment", async () => {
   const fileSystem = newSim();
   let { storage } = await openSim(fileSystem, { segmentBytes: 8192 });
   await storage.found(meta());
@@ -166,7 +166,7 @@ test("a discarded segment becomes a spare file, and its old contents are never r
     await nameImage(storage, { index: index - 10, term: round });
     await storage.discard(index - 10);
     assert.equal(fileSystem.contents("/data/spare-next").byteLength, 8192, `round ${round}`);
-    // After the last group of the last segment there is now often a valid group of an older
+    // The last group of the last segment is now often followed by a valid group from an older
     // segment.
     fileSystem.crash();
     ({ storage } = await openSim(fileSystem, { segmentBytes: 8192 }));

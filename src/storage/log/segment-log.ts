@@ -1,20 +1,20 @@
 /**
- * The write-ahead log. A member writes its votes and entries here before it answers (Raft 5). The
- * log consists of groups of records in segment files, and each group has one sync. A group is
- * written only when the sync of the group before it has succeeded. So only the last group can be
- * incomplete after a crash. segment-recovery.ts reads the log when a member starts.
+ * The write-ahead log (WAL). A member persists its votes and entries here before it responds (Raft
+ * 5). The log consists of groups of records in segment files, with one sync per group. A group is
+ * written only after the previous group's sync has succeeded, so only the last group can be torn by
+ * a crash. segment-recovery.ts reads the log at startup.
  *
- * After a failed call, the log must not be used any more. A failed sync is not tried again, because
- * nobody knows what the disk holds after it.
+ * The log must not be used after a failed call. A failed sync is never retried, because it leaves
+ * the disk's contents unknown.
  *
- * A full disk does not end the log at once. The log always has a spare segment, which is filled
- * with zeros in advance. At the first ENOSPC the log becomes `full`, and the group that did not fit
- * is written to the spare. More groups can follow while there are `reserveBytes` left. The caller
- * decides which writes are important enough. If a group does not fit there either, the log fails.
+ * A full disk is not immediately fatal, because the log always keeps a zero-filled spare segment.
+ * On the first ENOSPC the log becomes `full`, and the group that did not fit is written to the
+ * spare. More groups can follow while `reserveBytes` remain; the caller decides which writes are
+ * important enough. If a group does not fit there either, the log fails.
  *
- * makeRoom() tries to reserve a new spare. When it has succeeded, the log is no longer full.
- * giveRoom() gives a quarter of the reserved space back to the disk. The record store can then be
- * written, and after that old segments can be removed.
+ * makeRoom() tries to reserve a new spare, and clears `full` when it succeeds. giveRoom() releases
+ * a quarter of the reserved space, so that the record store can be written and old segments then
+ * removed.
  */
 import { STAMPS_LEVEL } from "../../core/levels.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
@@ -45,30 +45,30 @@ import type { LogTail, TailReport } from "./lent-tail.ts";
 import { checkThere, cutTail, noteFirstIndex, type Segment } from "./segment.ts";
 import { corrupt, isNoSpace } from "../storage-failure.ts";
 
-/** The most bytes that one slice of background work writes. */
+/** Maximum bytes written by one slice of background work. */
 export const FILL_SLICE_BYTES: number = 256 * 1024;
 export const SEGMENT_BYTES: number = 64 * 1024 * 1024;
 export const SEGMENT_BYTES_MIN: number = 4096;
 /**
- * The spare has at least this many bytes, or the length of a segment if that is less. It grows
- * together with the segment in use. So a log that is hardly used needs little disk space.
+ * Minimum size of the spare, capped at the segment size. The spare grows with the active segment,
+ * so a lightly used log needs little disk space.
  */
 export const SPARE_BYTES_MIN: number = 8 * 1024 * 1024;
-/** The segment in use is filled with zeros up to this many bytes after its last group. */
+/** The active segment is zero-filled up to this many bytes past its last group. */
 const ZERO_AHEAD_BYTES = 2 * 1024 * 1024;
 const ZERO_AHEAD_URGENT_BYTES = 512 * 1024;
 const ZEROS = new Uint8Array(FILL_SLICE_BYTES);
-/** The part of the reserved space that the log keeps when it gives some back to a full disk. */
+/** Fraction of the reserved space that the log keeps when it releases some to a full disk. */
 const KEPT_SHARE = 0.75;
 
 /**
- * The file name of the next segment. It is filled with zeros while the segment before it is in use.
- * On a full disk, the log goes on in this file.
+ * File name of the next segment, which is zero-filled while its predecessor is active. On a full
+ * disk, the log continues in this file.
  */
 export const SPARE_NAME = "spare";
 /**
- * The file name of the spare after that. It is an old segment that was discarded. The disk has
- * already reserved space for it, so it need not be filled with zeros.
+ * File name of the spare after that: a recycled segment. Its space is already allocated, so it
+ * needs no zero-filling.
  */
 export const SPARE_NEXT_NAME = "spare-next";
 
@@ -78,30 +78,28 @@ export class SegmentLog {
   readonly #index: GroupIndex;
   readonly #segments: Segment[];
   readonly #groups: GroupReader;
-  /** The buffer in which read() collects entries, and into which lent groups are read. */
+  /** Scratch buffer in which read() collects entries, and into which inline-appended groups are read. */
   #slice = new Uint8Array(0);
   readonly #buffer = new GroupBuffer();
   #groupNumber: number;
-  /** The file of the last segment is written up to this offset, with groups or zeros. */
+  /** The last segment's file is written up to this offset, with groups or zeros. */
   #zeroedTo: number;
   #spareBytes: number;
   #spareFile: FileHandle | undefined;
   #hasNextSpare = false;
   /**
-   * It is true if the disk has no space. Then only makeRoom() writes zeros. The log itself goes on
-   * while it can.
+   * Whether the disk is full. If so, only makeRoom() writes zeros, and the log continues for as
+   * long as it can.
    */
   #full: boolean;
-  /** It is true if giveRoom() has freed space since the log became full. */
+  /** Whether giveRoom() has freed space since the log became full. */
   #hasGiven = false;
   syncMs = 0;
-  /** The number of groups that were synced, and how long that took in total. */
+  /** Number of groups synced, and their total sync time. */
   syncs = 0;
   syncTotalMs = 0;
 
-  /**
-   * Takes what recovery has found or begin() has made. The last segment must be open for writing.
-   */
+  /** Takes the result of recovery or begin(). The last segment must be open for writing. */
   constructor(
     options: SegmentLogOptions,
     found: {
@@ -124,7 +122,7 @@ export class SegmentLog {
     this.#zeroedTo = this.#current.fileBytes;
   }
 
-  /** Begins a log that has only a base. */
+  /** Creates a log that has only a base. */
   static begin(options: SegmentLogOptions, base: LogBase, spareBytes: number): SegmentLog {
     const head: SegmentHead = {
       segment: 1,
@@ -152,39 +150,36 @@ export class SegmentLog {
     return this.#segments[this.#segments.length - 1]!;
   }
 
-  /** The number of the last group. It never decreases, not even across restarts. */
+  /** The number of the last group. It never decreases, even across restarts. */
   get groupNumber(): number {
     return this.#groupNumber;
   }
 
-  /** Tells whether nothing has been written since the log was founded. */
+  /** Whether nothing has been written since bootstrap. */
   get isFresh(): boolean {
     const { base, lastIndex, vote } = this.#state;
     return base.store === null && lastIndex === base.meta.lastIncludedIndex && vote.votedFor === undefined && vote.term === 0;
   }
 
-  /** Tells whether the disk has had no space, and makeRoom() has not yet reserved a new spare. */
+  /** Whether the disk ran out of space and makeRoom() has not yet reserved a new spare. */
   get full(): boolean {
     return this.#full;
   }
 
-  /**
-   * How many bytes the log can still write if the disk has no space. They are in the rest of the
-   * segment in use, and in the spares.
-   */
+  /** Bytes that the log can still write on a full disk: the rest of the active segment plus the spares. */
   get reserveBytes(): number {
     const { fileBytes, usedBytes } = this.#current;
     return Math.max(0, fileBytes - usedBytes) + this.#spareBytes + this.#nextSpareBytes;
   }
 
-  /** The length of all files of the log together. */
+  /** Total size of the log's files. */
   get diskBytes(): number {
     let bytes = this.#spareBytes + this.#nextSpareBytes;
     for (const segment of this.#segments) bytes += segment.fileBytes;
     return bytes;
   }
 
-  /** The length of all groups of the log together. */
+  /** Total size of the log's groups. */
   get usedBytes(): number {
     let bytes = 0;
     for (const segment of this.#segments) bytes += segment.usedBytes;
@@ -196,8 +191,8 @@ export class SegmentLog {
   }
 
   /**
-   * The length of the log after the base. It is counted from the start of the group that has the
-   * first entry after the base.
+   * Size of the log after the base, measured from the start of the group that contains the first
+   * entry after it.
    */
   get bytesBehindBase(): number {
     const { lastIncludedIndex } = this.#state.base.meta;
@@ -211,8 +206,8 @@ export class SegmentLog {
   }
 
   /**
-   * Writes one group and syncs it. All parts become durable together, in their order. Each part
-   * begins with GROUP_HEADER_BYTES of unused space, and its records follow.
+   * Writes and syncs one group. All parts become durable together, in order. Each part starts with
+   * GROUP_HEADER_BYTES of unused space, followed by its records.
    */
   append(parts: readonly Uint8Array[]): void {
     const joined = parts.map((part, at) => (at === 0 ? part : part.subarray(GROUP_HEADER_BYTES)));
@@ -220,8 +215,8 @@ export class SegmentLog {
   }
 
   /**
-   * Takes over the groups that the node's thread has written (lent-tail.ts), and returns the space
-   * in which it may go on. A full disk lends none.
+   * Adopts the groups that the node's thread appended inline (lent-tail.ts), and returns the space
+   * in which it may continue. Grants none on a full disk.
    */
   lendTail({ bytes, failure }: TailReport): LogTail | undefined {
     if (bytes > 0) this.#adopt(bytes);
@@ -259,7 +254,7 @@ export class SegmentLog {
   }
 
   /**
-   * Names the state from which recovery starts. The log must have the last index of this state,
+   * Records the state from which recovery starts. The log must contain that state's last index,
    * with the same term.
    */
   nameBase(base: LogBase): void {
@@ -280,9 +275,8 @@ export class SegmentLog {
   }
 
   /**
-   * Drops the whole log, and begins it again at `base`. The head of the new segment says that there
-   * is no segment before it. So the old segments do not count any more when the new file has its
-   * name.
+   * Drops the whole log and restarts it at `base`. The new segment's head declares no predecessor,
+   * so the old segments become obsolete as soon as the new file is renamed.
    */
   reset(base: LogBase): void {
     const { vote } = this.#state;
@@ -302,8 +296,8 @@ export class SegmentLog {
   }
 
   /**
-   * Returns entries as they were encoded, one after another. It returns at least one. The caller
-   * must have checked that the range is in the log.
+   * Returns at least one entry, encoded and concatenated. The caller must have checked that the
+   * range is in the log.
    */
   read(range: { readonly from: number; readonly through: number; readonly bytesMax: number }): Uint8Array {
     const limit = Math.min(range.bytesMax, FILL_SLICE_BYTES);
@@ -311,7 +305,7 @@ export class SegmentLog {
     let bytes = 0;
     let next = range.from;
     for (let item = this.#index.find(range.from); item >= 0 && item < this.#index.count; item++) {
-      // If a later group has replaced some entries, they are not read from the earlier group.
+      // Skip entries that a later group has replaced.
       const through =
         item + 1 < this.#index.count ? Math.min(range.through, this.#index.firstIndexOf(item + 1) - 1) : range.through;
       const location = this.#index.locationOf(item);
@@ -332,10 +326,7 @@ export class SegmentLog {
     return slice.slice(0, bytes);
   }
 
-  /**
-   * Removes the oldest segments. All their entries must be at or below `through`, and at or below
-   * the base.
-   */
+  /** Removes the oldest segments whose entries are all at or below both `through` and the base. */
   discard(through: number): void {
     const limit = Math.min(through, this.#state.base.meta.lastIncludedIndex);
     let keepFrom = 0;
@@ -350,10 +341,9 @@ export class SegmentLog {
   }
 
   /**
-   * Does a small piece of work for which nobody waits. Returns true if there is more to do. It
-   * writes zeros after the last group, and then to the spare. The next segment is complete when the
-   * segment in use is half full. With `onlyUrgent`, it writes only the zeros that the log needs
-   * soon.
+   * Performs one slice of background work and returns whether more remains. Zero-fills ahead of the
+   * last group, then the spare, which is complete by the time the active segment is half full. With
+   * `onlyUrgent`, writes only the zeros that the log needs soon.
    */
   background(onlyUrgent: boolean): boolean {
     if (!onlyUrgent) checkThere(this.#options.fileSystem, this.#current.path);
@@ -362,7 +352,7 @@ export class SegmentLog {
 
   /**
    * On a full disk, tries to write one more slice of zeros. Returns true if there was space and the
-   * caller should try again at once.
+   * caller should call again immediately.
    */
   makeRoom(): boolean {
     if (!this.#full) return false;
@@ -376,24 +366,23 @@ export class SegmentLog {
   }
 
   /**
-   * On a full disk, frees a quarter of the space that the log has reserved, so that the record
-   * store can be written. Then the log goes on in a new segment. So the segments before it can be
-   * removed when the store has what is in them. If the log is still full at the next call, only the
-   * new segment is made.
+   * On a full disk, releases a quarter of the log's reserved space so that the record store can be
+   * written. The log then rolls to a new segment, so that the earlier ones can be removed once the
+   * store covers them. If the log is still full at the next call, it only rolls.
    */
   giveRoom(): void {
     if (!this.#full) return;
     const { usedBytes, headBytes } = this.#current;
     if (!this.#hasGiven) this.lendRoom();
     this.#hasGiven = true;
-    // If there is no spare, or only a small one, the log needs the rest of the segment in use. The
-    // segments before it can go already.
+    // With no spare or only a small one, the log needs the rest of the active segment. Earlier
+    // segments can already be removed.
     if (this.#spareBytes > this.reserveBytes * (1 - KEPT_SHARE) && usedBytes > headBytes) this.#roll(this.#nextHead());
   }
 
   /**
-   * Frees a quarter of the space that the log has reserved, because the disk is full. makeRoom()
-   * can reserve it again. Returns true if there was something to free.
+   * Releases a quarter of the log's reserved space to a full disk. makeRoom() can reserve it again.
+   * Returns whether anything was freed.
    */
   lendRoom(): boolean {
     const before = this.reserveBytes;
@@ -441,8 +430,7 @@ export class SegmentLog {
     const current = this.#current;
     const ahead = Math.min(segmentBytes, current.usedBytes + (onlyUrgent ? ZERO_AHEAD_URGENT_BYTES : ZERO_AHEAD_BYTES));
     if (this.#zeroedTo >= ahead) return false;
-    // A whole slice is written at a time. Otherwise many small groups would cause many syncs of
-    // zeros.
+    // Write a whole slice at a time, or many small groups would each cause a sync of zeros.
     this.#zeroedTo += writeZeros(current.file!, this.#zeroedTo, segmentBytes);
     current.fileBytes = Math.max(current.fileBytes, this.#zeroedTo);
     return true;
@@ -477,8 +465,8 @@ export class SegmentLog {
   }
 
   /**
-   * Starts a stamped segment once the cluster's feature level rules out a downgrade. The spares go
-   * first, because recovery would take their unstamped content for damage.
+   * Starts a stamped segment once the cluster's feature level rules out a downgrade. The spares are
+   * removed first, because recovery would mistake their unstamped contents for corruption.
    */
   #upgradeFormat(): void {
     const version = versionAt(this.#state.featureLevel);
@@ -497,7 +485,7 @@ export class SegmentLog {
     for (const part of parts) bytes += part.byteLength;
     const current = this.#current;
     const fresh = current.usedBytes === current.headBytes;
-    // A group that is longer than a segment gets a segment of its own.
+    // A group larger than a segment gets its own segment.
     const end = current.usedBytes + storedBytes(current.version, bytes);
     if (end > this.#options.segmentBytes && !fresh) this.#roll(this.#nextHead());
     try {
@@ -508,11 +496,11 @@ export class SegmentLog {
     }
   }
 
-  /** Goes on in the spare after a group has found no space. Any other error is thrown. */
+  /** Continues in the spare after a group hit ENOSPC. Rethrows any other error. */
   #leaveSegment(error: unknown): void {
     if (!isNoSpace(error) || this.#spareBytes === 0) throw error;
-    // The incomplete group stays in the old segment. Recovery ignores it, because the next head
-    // has its number.
+    // The torn group stays in the old segment. Recovery ignores it, because the next head reuses
+    // its number.
     this.#full = true;
     this.#roll(this.#nextHead());
   }
@@ -546,8 +534,8 @@ export class SegmentLog {
     assertInvariant(typeof first === "number", `the log takes only what follows its end: ${first}`);
     if (first === Infinity) return;
     noteFirstIndex(this.#segments, first);
-    // These may be two parts of one group. One item is enough for both, unless the second part
-    // begins at or below the first index of the first part.
+    // These may be two parts of one group. One item covers both, unless the second part starts at
+    // or below the first index of the first.
     const last = this.#index.count - 1;
     if (last >= 0 && first > this.#index.firstIndexOf(last)) {
       const at = this.#index.locationOf(last);
@@ -565,7 +553,7 @@ export class SegmentLog {
     this.#zeroedTo = segment.fileBytes;
     previous.file?.close();
     previous.file = undefined;
-    // The log cannot use what its old segment had left, and the disk can.
+    // The log cannot use the rest of the old segment, so return it to the file system.
     if (this.#full) cutTail(this.#options.fileSystem, previous);
   }
 
@@ -592,14 +580,14 @@ export class SegmentLog {
     const { fileSystem, directory, segmentBytes } = this.#options;
     for (const segment of this.#segments.splice(0, count)) {
       segment.file?.close();
-      // If the disk is full, the space must be freed.
+      // On a full disk, free the space instead of recycling the file.
       const isReusable = segment.fileBytes === segmentBytes && segment.version === this.#current.version;
       if (!this.#full && !this.#hasNextSpare && isReusable) {
         fileSystem.rename(segment.path, `${directory}/${SPARE_NEXT_NAME}`);
         this.#hasNextSpare = true;
       } else fileSystem.remove(segment.path);
-      // The oldest segment is removed first, and each removal is synced. So a crash leaves no gap
-      // between the segments that remain.
+      // Segments are removed oldest first and each removal is synced, so a crash leaves no gap
+      // among the remaining ones.
       fileSystem.syncDirectory(directory);
     }
   }
@@ -616,8 +604,8 @@ function versionAt(featureLevel: number): number {
 }
 
 /**
- * Returns the records of the entries from `from` to `through` in a group. If the group has several
- * records for an index, the last one counts.
+ * Returns a group's entry records from `from` to `through`. If an index has several records, the
+ * last one wins.
  */
 function lastRun(group: Uint8Array, range: { readonly from: number; readonly through: number }): Uint8Array[] {
   const view = new DataView(group.buffer, group.byteOffset, group.byteLength);
@@ -638,8 +626,8 @@ function lastRun(group: Uint8Array, range: { readonly from: number; readonly thr
 }
 
 /**
- * Writes a slice of zeros, or fewer if `end` is reached or the disk has no more space. Returns how
- * many bytes were written. Throws ENOSPC only if there is no space at all.
+ * Writes a slice of zeros, or less if it reaches `end` or the disk fills up. Returns the number of
+ * bytes written. Throws ENOSPC only if there is no space at all.
  */
 function writeZeros(file: FileHandle, position: number, end: number): number {
   let bytes = Math.min(FILL_SLICE_BYTES, end - position);
@@ -654,7 +642,7 @@ function writeZeros(file: FileHandle, position: number, end: number): number {
   return bytes;
 }
 
-/** Returns the base of a member that was founded and has no store yet. */
+/** Returns the base of a bootstrapped member that has no store yet. */
 export function foundingBase(meta: SnapshotMeta): LogBase {
   return { meta, store: null };
 }

@@ -17,18 +17,18 @@ import { entry, meta, nameImage, newSim, openSim, plain, readAll, seededRandom }
 import { PartWriter } from "../records/store-format.ts";
 import { VERSION } from "../../version.ts";
 
-/** The bytes of a sector that precede its stamp. */
+/** Number of bytes in a sector before its stamp. */
 const PIECE_BYTES = SECTOR_BYTES - 8;
 
 interface Written {
   readonly fileSystem: SimFileSystem;
-  /** The last segment, to which the log is written. */
+  /** The last, active segment. */
   readonly path: string;
-  /** The groups in this segment, without its head. */
+  /** The groups in this segment, excluding its head. */
   readonly groups: readonly { readonly offset: number; readonly bytes: number; readonly lastIndex: number }[];
 }
 
-/** Finds groups by their headers only, and does not verify them. */
+/** Finds groups by their headers, without verifying them. */
 function groupsOf(fileSystem: SimFileSystem, path: string): { offset: number; bytes: number; number: number }[] {
   const bytes = fileSystem.contents(path);
   const found: { offset: number; bytes: number; number: number }[] = [];
@@ -41,7 +41,7 @@ function groupsOf(fileSystem: SimFileSystem, path: string): { offset: number; by
   return found;
 }
 
-/** Returns the position in the file of a group's byte. */
+/** Returns the file offset of a byte in a group. */
 function positionOf(group: { readonly offset: number }, at: number): number {
   return group.offset + Math.floor(at / PIECE_BYTES) * SECTOR_BYTES + (at % PIECE_BYTES);
 }
@@ -92,7 +92,7 @@ async function assertCorrupt(fileSystem: SimFileSystem, at: { readonly path: str
   assert.deepEqual({ path: error.details.path, offset: error.details.offset }, at);
 }
 
-describe("a log with a feature level that this program does not know", () => {
+describe("a log with an unknown feature level", () => {
   const newer = (index: number, term: number): Entry =>
     sealEntry(entry(index, term).record, { index, term, clockMs: index, kind: "command", featureLevel: FEATURE_LEVEL + 1 });
 
@@ -111,7 +111,7 @@ describe("a log with a feature level that this program does not know", () => {
     assert.deepEqual(contents(), before);
   }
 
-  test("it is refused because of its last entry, and nothing on the disk changes", async () => {
+  test("is rejected because of its last entry, and the disk is unchanged", async () => {
     const fileSystem = newSim();
     const { storage } = await openSim(fileSystem, { background: false });
     await storage.found(meta());
@@ -119,7 +119,7 @@ describe("a log with a feature level that this program does not know", () => {
     await assertRefused(fileSystem);
   });
 
-  test("it is refused because of the state that it begins with", async () => {
+  test("is rejected because of its base state", async () => {
     const fileSystem = newSim();
     const { storage } = await openSim(fileSystem, { background: false });
     const { configuration, ...rest } = meta();
@@ -127,7 +127,7 @@ describe("a log with a feature level that this program does not know", () => {
     await assertRefused(fileSystem);
   });
 
-  test("it opens if the entries with that level were replaced, because they were never committed", async () => {
+  test("opens if the entries at that level were never committed and have been replaced", async () => {
     const fileSystem = newSim();
     const { storage } = await openSim(fileSystem, { background: false });
     await storage.found(meta());
@@ -137,8 +137,8 @@ describe("a log with a feature level that this program does not know", () => {
   });
 });
 
-describe("an incomplete end of the log", () => {
-  test("a file that ends at any sector keeps exactly its complete groups", async () => {
+describe("a torn log tail", () => {
+  test("a file truncated at any sector keeps exactly its complete groups", async () => {
     const { fileSystem, path, groups } = await written(PAYLOADS);
     const endOf = (group: (typeof groups)[number]): number => group.offset + storedBytes(LOG_FORMAT_VERSION, group.bytes);
     for (let cut = groups[0]!.offset; cut <= endOf(groups.at(-1)!); cut += SECTOR_BYTES) {
@@ -154,7 +154,7 @@ describe("an incomplete end of the log", () => {
 
   for (const isRecycled of [false, true]) {
     const where = isRecycled ? "a recycled segment" : "a new segment";
-    test(`a group in ${where} is complete, or discarded and reported, whichever unsynced sectors are lost`, async () => {
+    test(`a group in ${where} is either complete or discarded and reported, whichever unsynced sectors are lost`, async () => {
       const { fileSystem, sectors, synced, unsynced } = await unsyncedAppend(5, isRecycled);
       for (let survivors = 0; survivors < 2 ** sectors; survivors++) {
         const copy = fileSystem.clone();
@@ -168,7 +168,7 @@ describe("an incomplete end of the log", () => {
     });
   }
 
-  test("a long group is dropped as a whole when random sectors are lost, a hundred times", async () => {
+  test("a large group is dropped whole when random sectors are lost, for 100 seeds", async () => {
     const { fileSystem, synced } = await unsyncedAppend(40, false);
     for (let seed = 0; seed < 100; seed++) {
       const copy = fileSystem.clone(seededRandom(seed));
@@ -178,7 +178,7 @@ describe("an incomplete end of the log", () => {
     }
   });
 
-  test("entries that are written after a dropped group are found again", async () => {
+  test("entries written after a dropped group are recovered", async () => {
     const { fileSystem, path, groups } = await written(PAYLOADS);
     fileSystem.truncate(path, groups.at(-1)!.offset);
     const { storage } = await openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
@@ -189,8 +189,8 @@ describe("an incomplete end of the log", () => {
 });
 
 describe("damaged files", () => {
-  test("no flipped bit in the last group is taken for a torn write", async () => {
-    // Sectors of zeros in a value must not look unwritten.
+  test("no flipped bit in the last group is mistaken for a torn write", async () => {
+    // All-zero sectors in a value must not look unwritten.
     const { fileSystem, path } = await written(PAYLOADS);
     const { storage } = await openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
     const zeros = entry(7, 1, 1_100);
@@ -217,7 +217,7 @@ describe("damaged files", () => {
     }
   });
 
-  test("a garbled sector in the last group is CORRUPT, and so is a file that ends inside a sector", async () => {
+  test("a garbled sector in the last group is CORRUPT, as is a file that ends mid-sector", async () => {
     const { fileSystem, path, groups } = await written([40, 1_200]);
     const { offset } = groups.at(-1)!;
     for (const at of [offset, offset + SECTOR_BYTES, offset + 2 * SECTOR_BYTES]) {
@@ -228,7 +228,7 @@ describe("damaged files", () => {
     }
   });
 
-  test("after a clean shutdown, a log that is shorter is CORRUPT, even after a later crash", async () => {
+  test("a log truncated after a clean shutdown is CORRUPT, even after a later crash", async () => {
     const fileSystem = newSim();
     const { storage } = await openSim(fileSystem, { background: false });
     await storage.found(meta());
@@ -286,7 +286,7 @@ describe("damaged files", () => {
     }
   });
 
-  test("damage anywhere in a long group is CORRUPT at the start of the group", async () => {
+  test("damage anywhere in a large group is CORRUPT at the start of the group", async () => {
     const { fileSystem, path, groups } = await written([100, 9000, 100]);
     for (let at = 0; at < groups[1]!.bytes; at += 97) {
       const copy = fileSystem.clone();
@@ -295,7 +295,7 @@ describe("damaged files", () => {
     }
   });
 
-  test("a damaged head is CORRUPT, because it was synced before the segment got its name", async () => {
+  test("a damaged head is CORRUPT, because it was synced before the segment was renamed", async () => {
     const { fileSystem, path, groups } = await written(PAYLOADS);
     const headBytes = groupsOf(fileSystem, path)[0]!.bytes;
     for (let at = 0; at < headBytes; at++) {
@@ -327,7 +327,7 @@ describe("damaged files", () => {
     assert.deepEqual(await openedEntries(fileSystem), expected(PAYLOADS.length));
   });
 
-  test("damage that a read finds is CORRUPT, and ends the storage", async () => {
+  test("damage found by a read is CORRUPT and fails the storage", async () => {
     const fileSystem = newSim();
     const { storage } = await openSim(fileSystem, { background: false });
     await storage.found(meta());
@@ -359,7 +359,7 @@ describe("damaged files", () => {
     await assertCorrupt(other, { path: segmentsOf(first)[0]!, offset: 0 });
   });
 
-  test("a segment with the name of another one is CORRUPT", async () => {
+  test("a segment with another segment's name is CORRUPT", async () => {
     const { fileSystem } = await written(
       Array.from({ length: 16 }, () => 900),
       4096,
@@ -370,7 +370,7 @@ describe("damaged files", () => {
   });
 });
 
-test("a newer format with a valid checksum is INCOMPATIBLE and not CORRUPT", async () => {
+test("a newer format with a valid checksum is INCOMPATIBLE rather than CORRUPT", async () => {
   const { fileSystem, path, groups } = await written(PAYLOADS);
   const { offset, bytes } = groups[1]!;
   const group = fileSystem.contents(path).slice(offset, offset + bytes);
@@ -429,7 +429,7 @@ test("a log gets stamps when its feature level rises, and never reuses an unstam
   assert.deepEqual(versions(), [LOG_FORMAT_VERSION]);
 });
 
-/** Returns a disk that lost its power after a group of this many sectors was written, and before it was synced. */
+/** Returns a disk that lost power after a group of `sectors` sectors was written but before it was synced. */
 async function unsyncedAppend(
   sectors: number,
   isRecycled: boolean,

@@ -1,27 +1,27 @@
 /**
- * Reads the log when a member starts, and repairs its end. Decides whether a bad group was only
- * incomplete, or whether the log is corrupt. Copies the last segment to a new one.
+ * Recovers the log at startup: distinguishes a torn write from corruption, repairs the tail, and
+ * copies the last segment to a new one.
  *
  * A group is written only after the previous one has been synced, so only the last group can be
- * torn. An invalid group is discarded only if all of this holds:
+ * torn. An invalid group is discarded only if all of the following hold:
  *
- *   * At least one of its sectors was never written (log-format.ts), so its sync cannot have returned.
+ *   * At least one of its sectors was never written (log-format.ts), so its sync cannot have
+ *     returned.
  *   * No valid group with a higher number follows it.
  *   * The log does not end before the group that the last clean shutdown recorded.
  *
  * Otherwise it may hold acknowledged entries or a vote, and recovery throws CORRUPT. See Alagappan
  * et al., "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018), section 3.3.
  *
- * The groups of the last segment are copied to a new segment and synced before the node uses them.
- * Otherwise this could happen:
+ * The groups of the last segment are copied to a new segment and synced before the node uses them,
+ * to prevent the following:
  *
- *   1. A writes group 7, and its fdatasync fails. Linux marks the pages as clean, and A stops.
- *   2. A starts again, and reads group 7 from the page cache. It acknowledges the entries in it.
- *   3. The power is lost. Group 7 was never on the disk, so the acknowledged entries are lost.
+ *   1. A writes group 7, and its fdatasync fails. Linux marks the pages clean, and A stops.
+ *   2. A restarts, reads group 7 from the page cache, and acknowledges its entries.
+ *   3. Power is lost. Group 7 never reached the disk, so the acknowledged entries are lost.
  *
- * If the segment is long, or if a full disk has no space for the whole copy, only the last group is
- * copied. The groups before it are on the disk, because the last one was written only after their
- * syncs.
+ * If the segment is large, or a full disk has no space for the whole copy, only the last group is
+ * copied. The earlier groups are durable, because the last one was written only after their syncs.
  */
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
@@ -56,19 +56,19 @@ import { loadShutdownRecord, saveShutdownRecord } from "./shutdown-record.ts";
 import { corrupt, isNoSpace, newerFeatureLevel, type DiscardedTail } from "../storage-failure.ts";
 
 /**
- * A last segment is copied as a whole up to this length, so that frequent starts do not leave many
- * small files. Of a longer one, only the last group is copied.
+ * A last segment up to this size is copied whole, so that frequent restarts do not leave many small
+ * files. For a larger one, only the last group is copied.
  */
 const WHOLE_COPY_BYTES_MAX = 1 << 20;
 
 export interface LogRecovery {
   /** The opened log, or undefined if the directory has none yet. */
   readonly log: SegmentLog | undefined;
-  /** The length of the spare segment, which may be incomplete. */
+  /** Size of the spare segment, which may be incomplete. */
   readonly spareBytes: number;
   /**
-   * The index of the first entry that fits into `tailBytesMax` together with all after it. The last
-   * entry is always included, if there is one after the base.
+   * First index of the longest log suffix that fits in `tailBytesMax`. The last entry is always
+   * included, if there is one after the base.
    */
   readonly tailFrom: number;
   /** All configuration entries above the base. */
@@ -117,7 +117,7 @@ export function recoverLog(
   const segments: Segment[] = [];
   const entries = new EntryCollector(wanted.tailBytesMax);
   const window = new ReadWindow();
-  // An entry that is too new may look like a damaged one, so this comes before CORRUPT.
+  // An entry from a newer version may look corrupt, so check this before throwing CORRUPT.
   const checkLevel = (): void => {
     const found = state.featureLevel;
     if (found > FEATURE_LEVEL) throw newerFeatureLevel(`the log in ${directory}`, { found, writtenBy: last.head.writtenBy });
@@ -149,8 +149,8 @@ export function recoverLog(
     const reader = new SegmentReader(fileSystem, segment.path, link.number, window);
     try {
       reader.head();
-      // If there was no space for a group, it was written again after the next head. That head has
-      // the group's number, so the rest of the group in this segment does not count.
+      // A group that hit ENOSPC was rewritten after the next head. That head reuses the group's
+      // number, so its remains in this segment are ignored.
       while (groupNumber + 1 < endsBefore) {
         const offset = segment.usedBytes;
         const group = reader.group(offset);
@@ -188,9 +188,9 @@ export function recoverLog(
 
   checkLevel();
 
-  // Nothing was changed before this line. Superseded segments are removed first, because they may
-  // take all the space. They are still there if the node ended before it could remove them. The
-  // sync makes sure that the segment that replaces them is durable.
+  // Nothing has been modified up to this point. Superseded segments, left behind if the node
+  // stopped before removing them, go first because they may be using all the space. The sync
+  // ensures that the segment replacing them is durable.
   if (superseded.length > 0) fileSystem.syncDirectory(directory);
   for (const number of superseded) fileSystem.remove(segmentPath(directory, number));
   const old = segments[segments.length - 1]!;
@@ -200,7 +200,7 @@ export function recoverLog(
   spareBytes = left.spareBytes;
   index.move({ segment: old.number, offset: copied.offset }, { segment: segment.number, offset: segment.headBytes });
   if (copied.offset > old.headBytes) {
-    // The new head has the number of the last group, so the copy of that group has the next one.
+    // The new head takes the last group's number, so the copy of that group gets the next one.
     groupNumber++;
     old.usedBytes = copied.offset;
     cutTail(fileSystem, old);
@@ -212,7 +212,7 @@ export function recoverLog(
     }
   } else {
     segments.pop();
-    // If there is no spare, the old segment becomes the spare. So a log on a full disk keeps its
+    // Without a spare, recycle the old segment as one, so that a log on a full disk keeps its
     // space.
     if (spareBytes === 0 && old.fileBytes <= options.segmentBytes) {
       fileSystem.rename(old.path, `${directory}/${SPARE_NAME}`);
@@ -223,7 +223,7 @@ export function recoverLog(
   fileSystem.syncDirectory(directory);
 
   const log = new SegmentLog(options, { state, index, segments, groupNumber, spareBytes, full: left.full });
-  // If the disk is full, the log reserves the freed space before another program can take it.
+  // On a full disk, reserve the freed space before another process can take it.
   while (log.makeRoom());
   return {
     log,
@@ -234,8 +234,8 @@ export function recoverLog(
 }
 
 /**
- * Returns the length of the torn write that follows the last valid group, or 0. Throws CORRUPT if
- * data that was synced is damaged or missing.
+ * Returns the size of the torn write after the last valid group, or 0. Throws CORRUPT if synced
+ * data is damaged or missing.
  */
 function checkTail(
   { fileSystem, directory }: SegmentLogOptions,
@@ -250,9 +250,9 @@ function checkTail(
 }
 
 /**
- * Returns the length of the spare that was left, or 0. If it is incomplete, the log fills the rest
- * later. Old groups in it are harmless, because a group is valid only at its own position, but a
- * stamped log cannot reuse an unstamped segment.
+ * Returns the size of the existing spare, or 0. The log fills an incomplete one later. Old groups
+ * in it are harmless, because a group is valid only at its own position, but a stamped log cannot
+ * reuse an unstamped segment.
  */
 function keptSpareBytes(options: SegmentLogOptions, version: number): number {
   const { fileSystem, directory, segmentBytes } = options;
@@ -272,8 +272,8 @@ function keptSpareBytes(options: SegmentLogOptions, version: number): number {
 }
 
 /**
- * Returns the segments of the log, the oldest first. Each segment names the one before it, so they
- * are found from the newest on.
+ * Returns the log's segments, oldest first, by following each segment's reference to its
+ * predecessor from the newest one.
  */
 function findChain(options: SegmentLogOptions, numbers: readonly number[]): { chain: ChainLink[]; superseded: number[] } {
   const chain: ChainLink[] = [];
@@ -308,8 +308,8 @@ function findChain(options: SegmentLogOptions, numbers: readonly number[]): { ch
 }
 
 /**
- * Throws CORRUPT if a segment does not go on where the one before it has ended. Then groups between
- * them are missing.
+ * Throws CORRUPT if a segment does not continue where its predecessor ended, which means that
+ * groups are missing.
  */
 function checkHead(
   options: SegmentLogOptions,
@@ -328,7 +328,7 @@ function checkHead(
   throw corrupt({ path: before.path, offset: before.usedBytes, expected: groupNumberText(at.groupNumber + 1), found });
 }
 
-/** Says what is copied to a new segment: the groups of the last segment from `offset` on. */
+/** What to copy to a new segment: the last segment's groups from `offset` onward. */
 interface CopiedGroups {
   readonly offset: number;
   /** The head of the new segment, and its group number. */
@@ -338,10 +338,10 @@ interface CopiedGroups {
 }
 
 /**
- * Copies the last segment to a new one, or only its last group if it is long. If the disk has no
- * space for another segment, the copy is written to the spare. If the spare is too small for the
- * whole segment, only the last group is copied. If the spare is too small even for that, or missing,
- * all space that the log had reserved is freed first.
+ * Copies the last segment to a new one, or only its last group if it is large. If the disk has no
+ * space for another segment, the copy goes to the spare, and is reduced to the last group if the
+ * whole segment does not fit. If the spare is missing or too small even for that, all of the log's
+ * reserved space is freed first.
  */
 function renewEnd(
   options: SegmentLogOptions,
@@ -388,7 +388,7 @@ function renewEnd(
   return { ...create(least), spareBytes: 0, full: true };
 }
 
-/** Syncs a segment that stays. The run before may have written it with `unsafeNoFsync`. */
+/** Syncs a retained segment, which the previous run may have written with `unsafeNoFsync`. */
 function syncSegment({ fileSystem }: SegmentLogOptions, segment: Segment): void {
   const file = fileSystem.open(segment.path, "write");
   try {
@@ -398,10 +398,7 @@ function syncSegment({ fileSystem }: SegmentLogOptions, segment: Segment): void 
   }
 }
 
-/**
- * Copies the last groups of `old`, and seals them for their new place. Returns the offset at which
- * they end.
- */
+/** Copies the last groups of `old`, resealing them for their new position. Returns their end offset. */
 function copyGroups(
   options: SegmentLogOptions,
   copy: {
@@ -448,14 +445,14 @@ function copyGroups(
 }
 
 /**
- * Finds the last entries that fit into `bytesMax`. Also collects every configuration entry that was
- * not replaced.
+ * Finds the log suffix that fits in `bytesMax`, and collects every configuration entry that was not
+ * replaced.
  */
 class EntryCollector implements RecordObserver {
   readonly configurations: Entry[] = [];
   malformed = false;
   readonly #bytesMax: number;
-  /** The length of each of the last entries. Only those from `#start` on count. */
+  /** Sizes of the trailing entries. Only those from `#start` onward are valid. */
   #sizes: number[] = [];
   #start = 0;
   #bytes = 0;
@@ -465,9 +462,7 @@ class EntryCollector implements RecordObserver {
     this.#bytesMax = bytesMax;
   }
 
-  /**
-   * The index of the first of the last entries. If there are none, it is the index after the log.
-   */
+  /** First index of the suffix, or the index after the log if the suffix is empty. */
   get tailFrom(): number {
     return this.#lastIndex + 1 - (this.#sizes.length - this.#start);
   }
@@ -484,7 +479,7 @@ class EntryCollector implements RecordObserver {
     }
     while (this.configurations.length > 0 && this.configurations[this.configurations.length - 1]!.index >= entry.index)
       this.configurations.pop();
-    // The record is copied, because its buffer is used again for the next part of the file.
+    // Copy the record, because its buffer is reused for the next part of the file.
     if (entry.kind === "configuration") this.configurations.push({ ...entry, record: entry.record.slice() });
     this.#lastIndex = entry.index;
     this.#sizes.push(entry.record.byteLength);

@@ -1,7 +1,6 @@
 /**
- * One file of the log. This code knows its name, and reads its head and its other groups. A segment
- * gets its name only when its head has been synced. So a bad head means that the file is corrupt,
- * not that the power was lost.
+ * A log segment: naming the file, and reading its head and other groups. A segment gets its name
+ * only after its head is synced, so an invalid head means corruption rather than power loss.
  */
 import { decodeJson } from "../../host/text.ts";
 import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
@@ -32,28 +31,28 @@ export interface Segment {
   /** The format version of all its groups. */
   readonly version: number;
   readonly head: SegmentHead;
-  /** The offset of the first group of data. */
+  /** Offset of the first data group. */
   readonly headBytes: number;
-  /** The offset at which the last group ends and the next one begins. */
+  /** Offset at which the last group ends and the next one will start. */
   usedBytes: number;
-  /** The length of the file. */
+  /** The file size. */
   fileBytes: number;
   /**
-   * It is false if this segment or a later one has an entry at or below `head.lastIndex`. Then the
-   * log cannot begin with this segment.
+   * False if this segment or a later one has an entry at or below `head.lastIndex`, in which case
+   * the log cannot start with this segment.
    */
   mayBeFirst: boolean;
   file: FileHandle | undefined;
 }
 
 /**
- * Cuts the file after the last group that counts. What follows is zeros, or a group that does not
- * count. A power loss may bring it back, which does no harm.
+ * Truncates the file after its last valid group, dropping only zeros or an obsolete group. A power
+ * loss may undo this, which is harmless.
  */
 export function cutTail(fileSystem: FileSystem, segment: Segment): void {
   const file = fileSystem.open(segment.path, "write");
   try {
-    // The file may be longer than `fileBytes` says, because a write has failed on a full disk.
+    // The file may be larger than `fileBytes` after a write failed on a full disk.
     if (file.size() > segment.usedBytes) file.truncate(segment.usedBytes);
     segment.fileBytes = file.size();
   } catch (error) {
@@ -76,38 +75,33 @@ export function segmentNumber(name: string): number | undefined {
   return match === null ? undefined : Number(match[1]);
 }
 
-/** Names a group in the message of a CORRUPT. */
+/** Describes a group for a CORRUPT error message. */
 export function groupNumberText(number: number): string {
   return `group ${number}`;
 }
 
 const WINDOW_BYTES = 1024 * 1024;
 
-/** The buffer through which segments are read. Several readers may share it if they take turns. */
+/** The buffer through which segments are read. Readers may share it if they do not use it concurrently. */
 export class ReadWindow {
   buffer: Uint8Array = new Uint8Array(0);
   readonly decoded: GroupBuffer = new GroupBuffer();
-  /** The reader that has filled the buffer. */
+  /** The reader that last filled the buffer. */
   owner: SegmentReader | undefined;
 }
 
-/**
- * Reads a segment from front to back. It reads a large part of the file at once, so that not every
- * small group needs a file call.
- */
+/** Reads a segment sequentially, in large chunks so that small groups do not each cost a system call. */
 export class SegmentReader {
   readonly path: string;
   readonly number: number;
   readonly fileBytes: number;
-  /** headOf() sets these two. */
+  /** Both set by headOf(). */
   nonce = 0;
   version = 0;
-  /** The newest format version that this kind of segment has. */
+  /** The newest format version for this kind of segment. */
   versionMax: number = LOG_FORMAT_VERSION;
   readonly #file: FileHandle;
-  /**
-   * The buffer is used again for each part of the file. This saves work for the garbage collector.
-   */
+  /** Reused for each part of the file, to reduce GC pressure. */
   readonly #memory: ReadWindow;
   #window: Uint8Array = new Uint8Array(0);
   #windowFrom = 0;
@@ -146,7 +140,7 @@ export class SegmentReader {
   }
 
   /**
-   * Returns the group at `offset` with its header, as a view. Returns undefined if there is no
+   * Returns a view of the group at `offset`, including its header, or undefined if there is no
    * valid group. `end` is the offset of the next group. Throws INCOMPATIBLE for a newer format.
    */
   group(offset: number): { readonly header: GroupHeader; readonly bytes: Uint8Array; readonly end: number } | undefined {
@@ -162,14 +156,14 @@ export class SegmentReader {
     return { header, bytes, end: offset + roundUpToSector(length) };
   }
 
-  /** Reads the head of a segment of the log. */
+  /** Reads the head of a log segment. */
   head(): { readonly head: SegmentHead; readonly number: number; readonly bytes: number } {
     return this.headOf(RECORD_HEAD, readSegmentHead);
   }
 
   /**
-   * Reads the head, which is one record of the given kind. The reader needs the nonce in it to read
-   * the other groups. Throws CORRUPT if the head is bad.
+   * Reads the head, a single record of the given kind. Its nonce is needed to read the other
+   * groups. Throws CORRUPT if the head is invalid.
    */
   headOf<Head extends { readonly segment: number }>(
     kind: number,
@@ -196,7 +190,7 @@ export class SegmentReader {
   tornBytes(offset: number, number: number): number | undefined {
     const { nonce } = this;
     if (this.version === UNSTAMPED_VERSION) {
-      // Without stamps, damage to the last group cannot be told from a torn write.
+      // Without stamps, corruption of the last group is indistinguishable from a torn write.
       const header = readGroupHeader(this.view(offset, GROUP_HEADER_BYTES));
       const bytes = header?.nonce === nonce ? GROUP_HEADER_BYTES + header.recordBytes : 0;
       return this.#hasGroupAfter(offset, number) ? undefined : bytes;
@@ -216,9 +210,9 @@ export class SegmentReader {
   }
 
   /**
-   * Returns true if there is a valid group with a number above `number` at or after `offset`. It
-   * tries every sector, because the length in a bad group may be wrong. Only headers with the right
-   * nonce are checked further. No caller knows the nonce, so stored values cannot make this slow.
+   * Returns whether a valid group numbered above `number` exists at or after `offset`. Tries every
+   * sector, because an invalid group's length cannot be trusted. Only headers with the right nonce
+   * are verified, and callers never see the nonce, so stored values cannot make this slow.
    */
   #hasGroupAfter(offset: number, number: number): boolean {
     for (let at = offset; at + GROUP_HEADER_BYTES <= this.fileBytes; at += SECTOR_BYTES) {
@@ -233,7 +227,7 @@ export class SegmentReader {
   }
 }
 
-/** Names what was found in the place of a group, for the message of a CORRUPT. */
+/** Describes what was found instead of a group, for a CORRUPT error message. */
 export function describeBytes(bytes: Uint8Array): string {
   if (bytes.byteLength < GROUP_HEADER_BYTES) return "the end of the file";
   const header = readGroupHeader(bytes);
@@ -242,8 +236,8 @@ export function describeBytes(bytes: Uint8Array): string {
 }
 
 /**
- * Marks the segments with which the log can no longer begin. An entry after their head has replaced
- * an entry from before it.
+ * Marks the segments at which the log can no longer start, because an entry after their head
+ * replaced one before it.
  */
 export function noteFirstIndex(segments: readonly Segment[], first: number): void {
   for (let at = segments.length - 1; at >= 0; at--) {
@@ -253,12 +247,12 @@ export function noteFirstIndex(segments: readonly Segment[], first: number): voi
 }
 
 /**
- * Throws if the file is no longer in its directory, for example because somebody has removed the
- * whole directory. Nothing that is written to such a file can be read again.
+ * Throws if the file has been unlinked, for example because the whole directory was deleted.
+ * Nothing written to such a file could be read back.
  *
- * Only the name is looked up, not the state of the file. Since Linux 6.13, a program that reads the
- * times of a file makes the next write store them exactly. The sync then waits for the journal, and
- * a durable write of one client takes a fifth longer.
+ * This looks up the name rather than calling stat. Since Linux 6.13, reading a file's timestamps
+ * makes the next write record fine-grained ones. The sync then waits for the journal, which adds a
+ * fifth to a single client's durable write latency.
  */
 export function checkThere(fileSystem: FileSystem, path: string): void {
   if (!fileSystem.exists(path)) throw new FileError({ operation: "write", path, errno: "ENOENT" });

@@ -1,7 +1,7 @@
 /**
- * Records the number of the log's last group at a clean shutdown, in a file of its own. A log that
- * was truncated, or that lost its last segment, would otherwise look complete. Group numbers never
- * decrease, so the record remains a valid lower bound after the member restarts.
+ * Records the log's last group number in a separate file at clean shutdown. Without it, a log that
+ * was truncated or lost its last segment would look complete. Group numbers never decrease, so the
+ * record remains a valid lower bound after a restart.
  */
 import type { FileSystem } from "../../host/file-system.ts";
 import { loadSmallFile, saveSmallFile, type SmallFile } from "../small-file.ts";

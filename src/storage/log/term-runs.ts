@@ -1,6 +1,6 @@
 /**
- * A run of log entries with the same term. `index` is its first entry. Even a long log has few
- * runs, because the terms only rise.
+ * A run of log entries with the same term, starting at `index`. Terms only increase, so even a long
+ * log has few runs.
  */
 export interface TermRun {
   readonly index: number;
@@ -32,7 +32,7 @@ export class TermRuns {
     return 0;
   }
 
-  /** Notes the term of the entry at `index`, which is now the last one. */
+  /** Records the term of the entry at `index`, which is now the last one. */
   append(index: number, term: number): void {
     while (this.#runs.length > 1 && this.#runs[this.#runs.length - 1]!.index >= index) this.#runs.pop();
     if (this.lastTerm !== term) this.#runs.push({ index, term });

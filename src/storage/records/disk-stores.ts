@@ -1,9 +1,9 @@
 /**
- * The record stores in a member's directory. This code makes, opens, writes, reads and removes them
- * for the disk server. The log names one of them. Another one may be there that will replace it.
+ * Manages the record stores in a member's directory on behalf of the disk server. The log
+ * references one store, and a second may exist that will replace it.
  *
- * The default store answers at once. A user's own store may take its time. Then the next requests
- * for stores wait, but the log goes on.
+ * The default store is synchronous. A custom store may be slow, in which case later store requests
+ * wait but the log continues.
  */
 import { EngineError, assertInvariant, invalidArgument } from "../../errors.ts";
 import { FileError, type FileSystem } from "../../host/file-system.ts";
@@ -15,20 +15,20 @@ import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN, SegmentStore, type StoreR
 import { openSegmentStore } from "./segment-store-recovery.ts";
 import { BatchReader, PartWriter } from "./store-format.ts";
 
-/** The key of the record that says what state the store holds. See StoreHeader in storage.ts. */
+/** Key of the record that describes the store's state. See StoreHeader in storage.ts. */
 export const STORE_HEADER_KEY: Uint8Array = new TextEncoder().encode("header");
 
-/** Unfinished files. They would have got another name. */
+/** Temporary files that were never renamed. */
 const TEMPORARY = /^(?:head|identity|shutdown)\.tmp$/;
 
 export type StoreRequestBody =
-  /** Opens the store that the log names. The answer is its header. */
+  /** Opens the store that the log references. Responds with its header. */
   | { readonly kind: "openStore"; readonly store: string }
-  /** Makes an empty store. The answer is its name. */
+  /** Creates an empty store. Responds with its name. */
   | { readonly kind: "createStore" }
   /**
-   * Writes one part of a batch. The disk may use the bytes until it has answered. A part is refused
-   * if it is not the first and the part before it is missing.
+   * Writes one part of a batch. The disk may use the bytes until it responds. A part other than the
+   * first is rejected if its predecessor is missing.
    */
   | {
       readonly kind: "writeStore";
@@ -38,11 +38,11 @@ export type StoreRequestBody =
       readonly last: boolean;
     }
   | { readonly kind: "syncStore"; readonly store: string }
-  /** The answer is a number for readStore. */
+  /** Responds with a cursor number for readStore. */
   | { readonly kind: "beginReading"; readonly store: string; readonly start: Uint8Array; readonly end: Uint8Array }
   /**
-   * The answer is a page of records, or undefined at the end. `into` is memory for the page. It
-   * belongs to the disk from then on.
+   * Responds with a page of records, or undefined at the end. `into` is a buffer for the page, and
+   * its ownership passes to the disk.
    */
   | {
       readonly kind: "readStore";
@@ -56,9 +56,9 @@ export type StoreRequestBody =
 export type StoreValue = Uint8Array | string | number | undefined;
 
 interface OpenStore {
-  /** It is true if some parts of a batch were written, but not its last one. */
+  /** Whether a batch has been partly written. */
   readonly isInBatch: boolean;
-  /** Gives up the unfinished batch, if there is one. */
+  /** Aborts the unfinished batch, if any. */
   abort(): void;
   write(part: Uint8Array, last: boolean): void | Promise<void>;
   sync(): void | Promise<void>;
@@ -74,11 +74,11 @@ interface OpenStore {
 
 export interface DiskStoresOptions {
   readonly fileSystem: FileSystem;
-  /** The directory of the member. */
+  /** The member's data directory. */
   readonly directory: string;
   readonly random: Random;
   readonly segmentBytes: number | undefined;
-  /** Opens a user's own store. It is undefined if the default store is used. */
+  /** Opens a custom store. Undefined if the default store is used. */
   readonly openStore: ((path: string) => Promise<RecordStore>) | undefined;
   onProgress(bytes: number, bytesMax: number): void;
   onDiscarded(tail: DiscardedTail): void;
@@ -98,7 +98,7 @@ export class DiskStores {
     return bytes;
   }
 
-  /** Removes every store but `keep`, and all unfinished files. No store may be open. */
+  /** Removes every store except `keep`, and all temporary files. No store may be open. */
   removeOthers(keep: string | null): void {
     const { fileSystem, directory } = this.#options;
     for (const name of fileSystem.list(directory)) {
@@ -128,15 +128,15 @@ export class DiskStores {
   }
 
   /**
-   * Does a small piece of work for which nobody waits. Returns true if there may be more. If the
-   * disk is full, it stops until there is space.
+   * Performs one slice of background work and returns whether more may remain. Pauses while the
+   * disk is full.
    */
   background(onlyUrgent: boolean): boolean {
     for (const store of this.#open.values()) if (store.background(onlyUrgent)) return true;
     return false;
   }
 
-  /** Makes the stores free as much as they can, because the disk is full. */
+  /** Makes the stores reclaim as much space as they can on a full disk. */
   squeeze(): void {
     for (const store of this.#open.values()) store.squeeze();
   }
@@ -160,7 +160,7 @@ export class DiskStores {
 
   #write({ store: name, part, first, last }: StoreRequestBody & { readonly kind: "writeStore" }): void | Promise<void> {
     const store = this.#store(name);
-    // The rest of a batch that was given up must not become a part of another batch.
+    // The remainder of an aborted batch must not become part of another.
     if (first) store.abort();
     else if (!store.isInBatch) throw invalidArgument("part", "its batch was given up");
     return store.write(part, last);
@@ -169,13 +169,13 @@ export class DiskStores {
   #create(): string | Promise<string> {
     const { fileSystem, directory, random } = this.#options;
     const name = `${this.#options.openStore === undefined ? "store" : "module"}-${randomId(random)}`;
-    // The directory must survive a crash, because the log will name the store.
+    // The directory must survive a crash, because the log will reference the store.
     const added = (store: OpenStore): string => {
       fileSystem.syncDirectory(directory);
       this.#open.set(name, store);
       return name;
     };
-    // If the disk is full, the space that this attempt has taken is freed again.
+    // On a full disk, free the space that this attempt took.
     const failed = (error: unknown): never => {
       if (isNoSpace(error)) fileSystem.removeDirectory(`${directory}/${name}`);
       throw error;
@@ -240,10 +240,7 @@ class OwnStore implements OpenStore {
   readonly #store: SegmentStore;
   readonly #readings = new Map<number, StoreReading>();
   #nextReading = 1;
-  /**
-   * It is true if there was no space for rewriting. It is not tried again before a write has
-   * succeeded.
-   */
+  /** Whether rewriting ran out of space. It is not retried until a write succeeds. */
   #isStarved = false;
 
   constructor(store: SegmentStore) {
@@ -317,8 +314,8 @@ class OwnStore implements OpenStore {
 }
 
 /**
- * A user's own store. The parts of a batch are collected, and the store gets the batch as a whole.
- * If the store throws, the storage fails.
+ * A custom store. Parts are buffered so that the store receives each batch whole. If the store
+ * throws, the storage fails.
  */
 class ForeignStore implements OpenStore {
   readonly #path: string;
@@ -380,7 +377,7 @@ class ForeignStore implements OpenStore {
     }
     const writer = new PartWriter();
     for (const [key, value] of next.value) writer.put(key, value);
-    return writer.take().slice(); // The copy is handed over to another thread.
+    return writer.take().slice(); // The copy is transferred to another thread.
   }
 
   background(): boolean {
@@ -388,7 +385,7 @@ class ForeignStore implements OpenStore {
   }
 
   squeeze(): void {
-    // A user's own store decides itself how to free space.
+    // A custom store reclaims space on its own.
   }
 
   close(): Promise<void> {
@@ -400,7 +397,7 @@ class ForeignStore implements OpenStore {
   }
 }
 
-/** Turns what a user's own store throws into a FileError. A CORRUPT stays as it is. */
+/** Wraps errors from a custom store in a FileError. CORRUPT passes through. */
 async function guarded<T>(path: string, operation: string, run: () => Promise<T>): Promise<T> {
   try {
     return await run();
@@ -419,14 +416,11 @@ function nothing(done: void | Promise<void>): undefined | Promise<undefined> {
   return done instanceof Promise ? done.then(() => undefined) : undefined;
 }
 
-/**
- * Loads a module that exports a function by default, which opens a store. Rejects with
- * INVALID_ARGUMENT.
- */
+/** Loads a module whose default export opens a store. Rejects with INVALID_ARGUMENT. */
 async function loadRecordStore(module: string): Promise<OpenRecordStore> {
   let loaded: { readonly default?: unknown };
   try {
-    // The comments are for bundlers. node/user-machine/load-state-machine.ts explains them.
+    // The inline comments are for bundlers. See node/user-machine/load-state-machine.ts.
     loaded = (await import(/* webpackIgnore: true */ /* @vite-ignore */ module)) as { readonly default?: unknown };
   } catch (error) {
     throw new EngineError(
@@ -441,7 +435,7 @@ async function loadRecordStore(module: string): Promise<OpenRecordStore> {
 }
 
 /**
- * Returns a function that opens a user's own store, or undefined if there is none. Rejects with
+ * Returns a function that opens the custom store, or undefined if none is configured. Rejects with
  * INVALID_ARGUMENT if the module cannot be loaded.
  */
 export async function recordStoreOpener(
@@ -452,7 +446,7 @@ export async function recordStoreOpener(
   return (path) => open(path, store.options);
 }
 
-/** Makes the CORRUPT error for a store that the log names and that has no valid header. */
+/** Creates the CORRUPT error for a referenced store that has no valid header. */
 export function noStoreHeader(path: string): Error {
   return corrupt({ path, offset: 0, expected: "a header that says what the store holds", found: "none" });
 }

@@ -1,11 +1,11 @@
-/** A record store in memory, for tests. Its records are gone when it is closed. */
+/** An in-memory record store, for tests. Its records are lost on close. */
 import { mapKey } from "../../core/bytes.ts";
 import { invalidArgument } from "../../errors.ts";
 import { checkBatch, checkKey } from "./record-checks.ts";
 import { compareKeys } from "./record-index.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
 
-/** The number of records that entries() returns at once. */
+/** Number of records that entries() yields at a time. */
 const PIECE = 256;
 
 export async function openMemoryRecordStore(): Promise<RecordStore> {
@@ -13,7 +13,7 @@ export async function openMemoryRecordStore(): Promise<RecordStore> {
 }
 
 class MemoryRecordStore implements RecordStore {
-  /** The keys of this map have one character for each byte. */
+  /** Map keys use one character per byte. */
   readonly #records = new Map<string, readonly [Uint8Array, Uint8Array]>();
   #bytes = 0;
   #closed = false;

@@ -1,28 +1,26 @@
 /**
- * The records of a batch that is not complete yet. They change the index when the batch is
- * complete. This takes about thirty bytes for each record.
+ * The records of an incomplete batch, which are applied to the index once it completes. Uses about
+ * thirty bytes per record.
  */
 import { NUMBER_KEY_LENGTH, type IndexEntry, type RecordIndex } from "./record-index.ts";
 
 const RECORDS_MIN = 256;
-/** The memory for this many records is kept from one batch to the next. */
+/** Capacity for this many records is retained between batches. */
 const RECORDS_KEPT = 32_768;
 const KEY_BYTES_KEPT: number = RECORDS_KEPT * (1 + NUMBER_KEY_LENGTH);
 
 export class PendingBatch {
-  /** Each key comes after one byte that holds its length. */
+  /** Each key is prefixed with a length byte. */
   #keys: Uint8Array = new Uint8Array(RECORDS_MIN * (1 + NUMBER_KEY_LENGTH));
   #keysUsed = 0;
-  /** The places of the records, as in the index. -1 means a deletion. */
+  /** Record positions, as in the index. -1 marks a deletion. */
   #places = new Float64Array(RECORDS_MIN);
   #bytes = new Uint32Array(RECORDS_MIN);
   #count = 0;
   /** The number of puts whose keys are not number keys. */
   others = 0;
 
-  /**
-   * Copies the key, which begins at `keyAt` in `part`. `bytes` is the length of the whole record.
-   */
+  /** Copies the key at `keyAt` in `part`. `bytes` is the size of the whole record. */
   put(part: Uint8Array, keyAt: number, keyBytes: number, place: number, bytes: number): void {
     if (keyBytes !== NUMBER_KEY_LENGTH) this.others++;
     this.#add(part, keyAt, keyBytes, place, bytes);
@@ -56,7 +54,7 @@ export class PendingBatch {
     return growth;
   }
 
-  /** Makes the changes in the index and clears the batch. */
+  /** Applies the changes to the index and clears the batch. */
   apply(index: RecordIndex, account: { onLive(bytes: number): void; onDead(entry: IndexEntry): void }): void {
     for (let at = 0, keyAt = 0; at < this.#count; at++) {
       const keyBytes = this.#keys[keyAt]!;

@@ -1,4 +1,4 @@
-/** Checks that every store makes before it changes anything. */
+/** Validation that every store performs before changing anything. */
 import { invalidArgument } from "../../errors.ts";
 import { RECORD_KEY_BYTES_MAX, RECORD_VALUE_BYTES_MAX, type RecordBatch } from "./record-store.ts";
 
@@ -8,7 +8,7 @@ export function checkKey(key: Uint8Array): void {
   }
 }
 
-/** Throws INVALID_ARGUMENT if a key or value is too long, or if a key occurs twice. */
+/** Throws INVALID_ARGUMENT if a key or value is too large, or if a key occurs twice. */
 export function checkBatch({ puts, deletes }: RecordBatch): void {
   const seen = new Set<string>();
   const once = (key: Uint8Array): void => {

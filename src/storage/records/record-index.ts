@@ -1,13 +1,12 @@
 /**
- * Keeps the key, place and length of each record of a store in memory, in the order of the keys.
+ * The in-memory index of a store: the key, position and size of each record, in key order.
  *
- * Most keys are number keys: 13 bytes with a tag, a number below 2^53 and a number below 2^32. The
- * keys of revisions and leases have this form. Such a key takes 24 bytes here. The entries lie in
- * typed arrays, which are divided into chunks, so that a change moves the entries of only one
- * chunk. All other keys are few, and are kept in a map.
+ * Most keys, including those of revisions and leases, are number keys: 13 bytes holding a tag, a
+ * number below 2^53 and a number below 2^32. Each takes 24 bytes here, in typed arrays that are
+ * split into chunks so that a change shifts the entries of only one chunk. The few other keys are
+ * kept in a map.
  *
- * A frozen index does not change while the store does. Its chunks are copied before they are
- * changed.
+ * A frozen index is a point-in-time view, implemented by copy-on-write of the chunks.
  */
 import { mapKey } from "../../core/bytes.ts";
 import { assertInvariant } from "../../errors.ts";
@@ -15,16 +14,16 @@ import { assertInvariant } from "../../errors.ts";
 /** The number of entries in a chunk. */
 const CHUNK = 512;
 const NUMBER_KEY_BYTES = 13;
-/** A store may have this many keys that are not number keys. */
+/** Maximum number of keys per store that are not number keys. */
 export const OTHER_KEYS_MAX = 65_536;
 
 /**
- * A place is `slot * OFFSET_SPAN + offset`. The slot stands for a segment, and the offset is that
- * of the record in the segment.
+ * A position is `slot * OFFSET_SPAN + offset`, where the slot identifies a segment and the offset
+ * is the record's within it.
  */
 export const OFFSET_SPAN: number = 2 ** 33;
 
-/** The place and the length of one record. */
+/** The position and size of one record. */
 export interface IndexEntry {
   readonly place: number;
   readonly bytes: number;
@@ -37,8 +36,8 @@ class Chunk {
   readonly bytes: Uint32Array = new Uint32Array(CHUNK);
   count = 0;
   /**
-   * The index's epoch when this chunk was made. A chunk that is older than the last freeze may be
-   * part of a frozen index.
+   * The index's epoch when this chunk was created. A chunk older than the last freeze may be shared
+   * with a frozen index.
    */
   readonly epoch: number;
 
@@ -80,12 +79,12 @@ class Chunk {
 class NumberKeys {
   count = 0;
   chunks: Chunk[] = [];
-  /** The chunk that is tried first, because keys that follow each other are often neighbours. */
+  /** The chunk to try first, because consecutive lookups are often for neighboring keys. */
   #lastFound = 0;
 
   /**
-   * Returns true if the key comes after all others. This is common, because most keys are written
-   * in their order.
+   * Returns whether the key sorts after all others, which is common because most keys are written
+   * in order.
    */
   isBeyond(high: number, low: number): boolean {
     const last = this.chunks[this.chunks.length - 1];
@@ -94,7 +93,7 @@ class NumberKeys {
     return at < high || (at === high && last.low[last.count - 1]! < low);
   }
 
-  /** Returns the position of the chunk that holds the key, or in which it would be. */
+  /** Returns the position of the chunk that holds or would hold the key. */
   chunkOf(high: number, low: number): number {
     const { chunks } = this;
     const near = chunks[this.#lastFound];
@@ -120,8 +119,8 @@ interface OtherEntry {
 }
 
 /**
- * The last key that parse() has read. `tag` is -1 if it was not a number key. The object is used
- * again for each key, because a new one each time would cost more.
+ * The result of the last parse(), reused to avoid an allocation per key. `tag` is -1 if the key was
+ * not a number key.
  */
 const parsed = { tag: -1, high: 0, low: 0 };
 
@@ -136,11 +135,11 @@ function parse(bytes: Uint8Array, at: number, length: number): void {
   parsed.low = ((bytes[at + 9]! << 24) | (bytes[at + 10]! << 16) | (bytes[at + 11]! << 8) | bytes[at + 12]!) >>> 0;
 }
 
-/** Makes a number key. Such keys are sorted by `tag`, then by `high`, then by `low`. */
+/** Creates a number key. Number keys sort by `tag`, then `high`, then `low`. */
 export function numberKey(tag: number, high: number, low: number): Uint8Array<ArrayBuffer> {
   const key = new Uint8Array(NUMBER_KEY_BYTES);
   const upper = Math.floor(high / 4294967296);
-  // This is faster than a DataView.
+  // Faster than a DataView.
   key[0] = tag;
   key[1] = upper >>> 24;
   key[2] = upper >>> 16;
@@ -180,8 +179,8 @@ export function readNumberKey(
 }
 
 /**
- * The index of all live records of a store. Most methods take a key as a part of a longer array,
- * because a view for each key would cost more than the rest.
+ * The index of a store's live records. Most methods take a key as a range of a larger array,
+ * because allocating a view per key would dominate the cost.
  */
 export class RecordIndex {
   readonly #numbers: (NumberKeys | undefined)[] = [];
@@ -211,7 +210,7 @@ export class RecordIndex {
     return { place: chunk.place[slot]!, bytes: chunk.bytes[slot]! };
   }
 
-  /** Returns the place of the key's record, or -1 if there is none. */
+  /** Returns the position of the key's record, or -1 if there is none. */
   placeOf(bytes: Uint8Array, from: number, length: number): number {
     parse(bytes, from, length);
     const { tag, high, low } = parsed;
@@ -223,9 +222,7 @@ export class RecordIndex {
     return slot < chunk.count && chunk.high[slot] === high && chunk.low[slot] === low ? chunk.place[slot]! : -1;
   }
 
-  /**
-   * Returns the place and length of the record that is replaced, or undefined if there was none.
-   */
+  /** Returns the position and size of the replaced record, or undefined if there was none. */
   put(keys: Uint8Array, from: number, length: number, place: number, bytes: number): IndexEntry | undefined {
     parse(keys, from, length);
     const { tag, high, low } = parsed;
@@ -248,8 +245,7 @@ export class RecordIndex {
     }
     if (chunk.count === CHUNK) {
       const next = new Chunk(this.#epoch);
-      // Most keys come in their order. So the full chunk stays full, and the new key begins the
-      // next one.
+      // Most keys arrive in order, so when appending, leave the chunk full and start a new one.
       const keep = slot === CHUNK && at === keys.chunks.length - 1 ? CHUNK : CHUNK / 2;
       next.take(chunk, keep, CHUNK);
       chunk.count = keep;
@@ -271,7 +267,7 @@ export class RecordIndex {
     return undefined;
   }
 
-  /** Returns the place and length of the record that is removed, or undefined if there was none. */
+  /** Returns the position and size of the removed record, or undefined if there was none. */
   delete(bytes: Uint8Array, from: number, length: number): IndexEntry | undefined {
     parse(bytes, from, length);
     const { tag, high, low } = parsed;
@@ -293,10 +289,7 @@ export class RecordIndex {
     return before;
   }
 
-  /**
-   * Returns the records of a range as they are now. Later changes do not change them, until
-   * release() is called.
-   */
+  /** Returns a point-in-time view of a range, unaffected by later changes until release() is called. */
   freeze(range: {
     readonly start: Uint8Array;
     readonly end?: Uint8Array | undefined;
@@ -313,7 +306,7 @@ export class RecordIndex {
     return new FrozenIndex(numbers, this.#othersSorted, range, () => this.#frozen--);
   }
 
-  /** Returns a chunk that may be changed. Copies it first if a frozen index may use it. */
+  /** Returns a mutable chunk, copying it first if a frozen index may share it. */
   #owned(keys: NumberKeys, at: number): Chunk {
     const chunk = keys.chunks[at]!;
     if (this.#frozen === 0 || chunk.epoch === this.#epoch) return chunk;
@@ -351,7 +344,7 @@ export class RecordIndex {
   }
 }
 
-/** The records of a range, as they were when this object was made. */
+/** A point-in-time view of the records in a range. */
 export class FrozenIndex {
   readonly #numbers: readonly {
     readonly tag: number;
@@ -438,7 +431,7 @@ export class FrozenIndex {
     this.#slot = isReverse ? (this.#numbers[this.#tag]?.chunks[this.#chunk]?.count ?? 0) - 1 : 0;
   }
 
-  /** Skips the chunks that lie completely before the range. */
+  /** Skips the chunks that are entirely before the range. */
   #seek(): void {
     const isReverse = this.#range.reverse === true;
     const { start, end } = this.#range;
@@ -457,7 +450,7 @@ export class FrozenIndex {
   }
 }
 
-/** Compares keys as unsigned bytes. A prefix comes before longer keys that begin with it. */
+/** Compares keys lexicographically as unsigned bytes. A prefix sorts before its extensions. */
 export function compareKeys(left: Uint8Array, right: Uint8Array): number {
   const shared = Math.min(left.length, right.length);
   for (let at = 0; at < shared; at++) {

@@ -1,4 +1,4 @@
-/** Runs the suite with each of our stores, and with wrong stores that it must reject. */
+/** Runs the conformance suite against each of our stores, and against faulty stores that it must reject. */
 import assert from "node:assert/strict";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -23,7 +23,7 @@ describe("the segment store on real files", () => {
   }
 });
 
-describe("the segment store with small segments, which are rewritten all the time", () => {
+describe("the segment store with small segments that are constantly rewritten", () => {
   const fileSystem = newSim(3);
   const open = (place: string): Promise<RecordStore> =>
     openSegmentRecordStore(`/data/${place}`, { fileSystem, random: seededRandom(5), segmentBytes: 4096 });

@@ -1,10 +1,10 @@
 /**
- * The cases that every RecordStore has to pass. Any test runner can run them:
+ * The conformance suite for RecordStore implementations. It works with any test runner:
  *
  *   for (const { name, run } of recordStoreSuite(open, { persistent: true })) test(name, run);
  *
- * The cases cannot show that batches are complete after a crash. A store needs crash tests of its
- * own for that.
+ * The suite cannot show that batches are atomic across a crash. A store needs its own crash tests
+ * for that.
  */
 import { EngineError } from "../../errors.ts";
 import type { SuiteCase } from "../log-store-suite.ts";
@@ -12,13 +12,13 @@ import { numberKey } from "./record-index.ts";
 import type { RecordRange, RecordStore } from "./record-store.ts";
 
 export interface RecordStoreCapabilities {
-  /** It is true if the records are still there after the store was closed and opened again. */
+  /** Whether records survive closing and reopening the store. */
   readonly persistent: boolean;
 }
 
 /**
- * Makes the cases. `open` opens the store with the given name. If there is no such store yet, it
- * makes an empty one. Each run of a case uses a new name.
+ * Creates the test cases. `open` must open the store with the given name, creating an empty one if
+ * it does not exist. Each run of a case uses a new name.
  */
 export function recordStoreSuite(
   open: (name: string) => Promise<RecordStore>,
@@ -81,7 +81,7 @@ const CASES: readonly Case[] = [
     },
   },
   {
-    name: "keys of any length are sorted by their unsigned bytes",
+    name: "keys of any length sort as unsigned bytes",
     check: async (open) => {
       const store = await open();
       const names = [
@@ -132,7 +132,7 @@ const CASES: readonly Case[] = [
     },
   },
   {
-    name: "entries() shows the store as it was at the call",
+    name: "entries() is a snapshot of the store at the time of the call",
     check: async (open) => {
       const store = await open();
       const name = (at: number): Uint8Array => numberKey(114, at, 0);
@@ -158,7 +158,7 @@ const CASES: readonly Case[] = [
     },
   },
   {
-    name: "the caller may change the bytes that it has written or read",
+    name: "the caller may modify buffers that it has written or read",
     check: async (open) => {
       const store = await open();
       const key = text("key");
@@ -178,7 +178,7 @@ const CASES: readonly Case[] = [
     },
   },
   {
-    name: "a wrong batch is refused and changes nothing",
+    name: "an invalid batch is rejected and changes nothing",
     check: async (open) => {
       const store = await open();
       await store.write({ puts: [[text("a"), text("1")]], deletes: [] });
@@ -215,7 +215,7 @@ const CASES: readonly Case[] = [
     },
   },
   {
-    name: "after many random batches the store holds the same records as a map",
+    name: "the store matches a map after many random batches",
     check: async (open) => {
       const store = await open();
       const model = new Map<string, Uint8Array>();
@@ -228,7 +228,7 @@ const CASES: readonly Case[] = [
 
 const PERSISTENT_CASES: readonly Case[] = [
   {
-    name: "records are still there when the store is opened again",
+    name: "records survive reopening the store",
     check: async (open) => {
       const model = new Map<string, Uint8Array>();
       const draw = drawing(23);
@@ -245,10 +245,7 @@ const PERSISTENT_CASES: readonly Case[] = [
   },
 ];
 
-/**
- * Writes a random batch. There are few possible keys, so that many records are replaced and
- * deleted.
- */
+/** Writes a random batch. The key space is small, so that many records are replaced and deleted. */
 async function drawnWrite(store: RecordStore, model: Map<string, Uint8Array>, draw: (below: number) => number): Promise<void> {
   const puts = new Map<string, readonly [Uint8Array, Uint8Array]>();
   const deletes = new Map<string, Uint8Array>();

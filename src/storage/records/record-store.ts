@@ -1,15 +1,15 @@
 /**
- * An ordered key-value store behind the log. A member writes the state that it has applied to the
- * store, in batches. Each batch is already synced in the log before it is written here. When the
- * member starts, it reads the whole store, and takes what the store has not synced from the log.
+ * The record store interface: an ordered key-value store behind the log, to which a member writes
+ * its applied state in batches. Every batch is already synced in the log. At startup, the member
+ * reads the whole store and replays from the log whatever the store had not synced.
  *
- * A store does not know what the keys and values mean. A store must never block the process when a
- * file fails. So it must not read files through memory maps.
+ * Keys and values are opaque to the store. A file failure must never block the process, so a store
+ * must not read through memory maps.
  */
 
 /**
- * The changes of one write. Each key may occur only once in a batch. The store may use the bytes
- * until the write has settled.
+ * The changes of one write. A key may occur only once per batch. The store may use the bytes until
+ * the write settles.
  */
 export interface RecordBatch {
   readonly puts: readonly (readonly [key: Uint8Array, value: Uint8Array])[];
@@ -17,60 +17,52 @@ export interface RecordBatch {
 }
 
 /**
- * The keys from `start` up to, but not including, `end`. Without `end` the range goes to the last
- * key. Keys are compared as unsigned bytes, and a prefix comes before longer keys that begin with
- * it.
+ * The keys from `start` (inclusive) to `end` (exclusive), or to the last key if `end` is absent.
+ * Keys compare as unsigned bytes, and a prefix sorts before its extensions.
  */
 export interface RecordRange {
   readonly start: Uint8Array;
   readonly end?: Uint8Array;
-  /** Reads from the last key to the first, if it is true. */
+  /** Whether to iterate in descending key order. */
   readonly reverse?: boolean;
 }
 
-/**
- * Keys are 1 to 255 bytes long, and values up to 64 MiB. Wrong arguments are refused with
- * INVALID_ARGUMENT.
- */
+/** Keys are 1 to 255 bytes, and values up to 64 MiB. Invalid arguments are rejected with INVALID_ARGUMENT. */
 export interface RecordStore {
   /** Returns a copy of the value, or undefined if there is no such key. */
   get(key: Uint8Array): Promise<Uint8Array | undefined>;
   /**
-   * Returns the records in the order of their keys, as they were at the call. Later batches do not
-   * change them. They come in arrays of any length, but never in an empty one. The reading ends
-   * when the caller leaves the loop.
+   * Iterates over the records in key order, as of the time of the call and unaffected by later
+   * batches. Yields nonempty arrays of any length. Leaving the loop ends the iteration.
    */
   entries(range: RecordRange): AsyncIterable<readonly (readonly [key: Uint8Array, value: Uint8Array])[]>;
   /**
-   * Writes all of a batch or nothing, even if the machine crashes. Every read after the promise has
-   * resolved sees the batch. Batches take effect in the order of the calls.
+   * Writes a batch atomically, even across a machine crash. Once the promise resolves, every read
+   * sees the batch. Batches take effect in call order.
    */
   write(batch: RecordBatch): Promise<void>;
-  /** Resolves when every batch that was written before is on disk. */
+  /** Resolves when all previously written batches are durable. */
   sync(): Promise<void>;
-  /**
-   * `used` is the space that the store takes, in bytes. `free` is the part of it that can be used
-   * again.
-   */
+  /** `used` is the store's size in bytes, and `free` is the part of it that can be reclaimed. */
   bytes(): { readonly used: number; readonly free: number };
   /** Syncs what was written, and closes the store. */
   close(): Promise<void>;
 }
 
 /**
- * Opens the store in the directory `path`, and makes the directory if there is none. A module that
- * is configured as a store exports such a function by default.
+ * Opens the store in the directory `path`, creating the directory if needed. A custom store module
+ * has such a function as its default export.
  */
 export type OpenRecordStore<Options = unknown> = (path: string, options: Options) => Promise<RecordStore>;
 
 /**
- * A module for code that runs in another thread, because functions cannot be passed to a thread.
- * The default export of the module is called with `options`.
+ * A reference to a module that runs in another thread, since functions cannot be passed between
+ * threads. Its default export is called with `options`.
  */
 export interface ModuleRef {
-  /** A file: URL or the name of a package. It must not be a relative path. */
+  /** A file: URL or a package name, not a relative path. */
   readonly module: string | URL;
-  /** The options must survive structuredClone(). */
+  /** Must be compatible with structuredClone(). */
   readonly options?: unknown;
 }
 

@@ -1,6 +1,4 @@
-/**
- * The default store with the interface RecordStore. It makes its file calls in the caller's thread.
- */
+/** Adapts the default store to the RecordStore interface. File I/O runs in the caller's thread. */
 import { assertInvariant, invalidArgument } from "../../errors.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
@@ -14,20 +12,14 @@ import { BatchReader, PART_BYTES_MAX, packBatch } from "./store-format.ts";
 import { listStoreSegments } from "./segment-store-file.ts";
 
 export interface SegmentRecordStoreOptions {
-  /**
-   * When a segment is at least this long, the next batch begins a new one. Default 32 MiB, at least
-   * 4 KiB.
-   */
+  /** Size at which the next batch starts a new segment. Default 32 MiB, minimum 4 KiB. */
   readonly segmentBytes?: number | undefined;
-  /** Default: the file system of the machine. */
+  /** Default: the real file system. */
   readonly fileSystem?: FileSystem | undefined;
   readonly random?: Random | undefined;
 }
 
-/**
- * Opens the store in a directory, or makes a new one there. Rejects with CORRUPT, INCOMPATIBLE or a
- * FileError.
- */
+/** Opens or creates the store in a directory. Rejects with CORRUPT, INCOMPATIBLE or a FileError. */
 export async function openSegmentRecordStore(path: string, options: SegmentRecordStoreOptions = {}): Promise<RecordStore> {
   const fileSystem = options.fileSystem ?? createNodeFileSystem({ sync: true });
   const segmentBytes = Math.max(STORE_SEGMENT_BYTES_MIN, options.segmentBytes ?? STORE_SEGMENT_BYTES);

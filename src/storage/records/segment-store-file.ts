@@ -1,7 +1,6 @@
 /**
- * One file of a store: its name, its head, and how it is made. A file is written and synced under
- * another name first. So a file with the name of a segment always has a valid head, even after a
- * power loss.
+ * A store's segment file: its name, head and creation. The file is first written and synced under a
+ * temporary name, so a file with a segment's name always has a valid head, even after a power loss.
  */
 import type { FileHandle, FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
@@ -13,9 +12,9 @@ import { RECORD_STORE_HEAD } from "./store-format.ts";
 
 export interface SegmentStoreOptions {
   readonly fileSystem: FileSystem;
-  /** The directory of the store. */
+  /** The store's directory. */
   readonly directory: string;
-  /** When a segment is at least this long, the next batch begins a new one. */
+  /** Size at which the next batch starts a new segment. */
   readonly segmentBytes: number;
   readonly random: Random;
   onDiscarded?(tail: DiscardedTail): void;
@@ -25,8 +24,8 @@ export interface StoreHead {
   readonly store: 1;
   readonly segment: number;
   /**
-   * The length of the segment before this one that counts. Anything after it was never part of a
-   * complete batch. It is 0 if there is no segment before.
+   * The valid length of the previous segment, or 0 if there is none. Anything beyond it was never
+   * part of a complete batch.
    */
   readonly previousBytes: number;
 }
@@ -35,23 +34,17 @@ export interface StoreSegment {
   readonly number: number;
   readonly path: string;
   readonly nonce: number;
-  /**
-   * The number that stands for this segment in the places of the index. It is used again after the
-   * segment was removed.
-   */
+  /** Identifies this segment in index positions. Reused after the segment is removed. */
   readonly slot: number;
   readonly headBytes: number;
   /** The end of the last complete batch. */
   usedBytes: number;
-  /** The length of the file, with anything after the last complete batch. */
+  /** The file size, including anything after the last complete batch. */
   fileBytes: number;
-  /** The length of the records in this segment to which the index points. */
+  /** Total size of this segment's records that the index points to. */
   liveBytes: number;
   liveRecords: number;
-  /**
-   * The file is open for writing if this is the last segment, and else for reading. It may be
-   * closed.
-   */
+  /** Open for writing in the last segment, and for reading in the others. May be closed. */
   file: FileHandle | undefined;
 }
 
@@ -62,8 +55,8 @@ export function storeSegmentPath(directory: string, number: number): string {
 }
 
 /**
- * Returns the numbers of the segments in the directory, in ascending order. Removes a file that a
- * crash has left unfinished.
+ * Returns the segment numbers in the directory, in ascending order. Removes a temporary file left
+ * by a crash.
  */
 export function listStoreSegments(options: SegmentStoreOptions): number[] {
   const { fileSystem, directory } = options;
@@ -76,7 +69,7 @@ export function listStoreSegments(options: SegmentStoreOptions): number[] {
   return numbers.sort((left, right) => left - right);
 }
 
-/** Creates a segment, open for writing. `slot` stands for it in the places of the index. */
+/** Creates a segment, open for writing. `slot` identifies it in index positions. */
 export function createStoreSegment(
   options: SegmentStoreOptions,
   { slot, ...made }: Omit<NewSegment<StoreHead>, "from" | "version"> & { readonly slot: number },

@@ -1,25 +1,23 @@
 /**
- * Reads a store when it is opened, and decides what a damaged group means.
+ * Recovers a store on open, and distinguishes corruption from writes lost in a crash.
  *
- * The head of each segment says how much of the segment before it counts. That part was synced
- * before the head was written. So a damaged group in it means that the file has changed on the
- * disk, and the store is CORRUPT.
+ * Each segment's head records the valid length of the previous segment. That part was synced before
+ * the head was written, so a damaged group in it means that the file changed on disk, and the store
+ * is CORRUPT.
  *
- * Groups in the last segment were written without waiting for a sync. A power loss may have removed
- * any of them. But each group says how far the segment was synced when the group was written. This
- * decides about a damaged group:
+ * Groups in the last segment are written without waiting for a sync, so a power loss may have
+ * dropped any of them. However, each group records how far the segment was synced when it was
+ * written, which classifies a damaged group:
  *
- *   - If a later group says that it was synced, its data have changed on the disk. The store is
- *     CORRUPT, and is not opened.
- *   - If no later group says so, the group was lost with the power. It is dropped, with everything
- *     after it.
+ *   - If a later group shows that it was synced, its data has changed on disk. The store is CORRUPT
+ *     and is not opened.
+ *   - Otherwise it was lost in the power failure, and is dropped along with everything after it.
  *
- * No group says what the last sync has written. The caller has to note elsewhere what it has
- * synced, and compare.
+ * No group records the final sync. The caller must track elsewhere what it has synced, and compare.
  *
- * Groups after the last known sync may come from the page cache, without ever having been on the
- * disk. This happens after a failed sync, for example. So they are written again, to a new segment.
- * The store goes on there.
+ * Groups after the last known sync may come from the page cache without ever having reached the
+ * disk, for example after a failed sync. They are therefore rewritten to a new segment, in which
+ * the store continues.
  */
 import { GROUP_HEADER_BYTES, SECTOR_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
 import { ReadWindow, describeBytes, groupNumberText, type SegmentReader } from "../log/segment.ts";
@@ -38,7 +36,7 @@ import {
   type StoreSegment,
 } from "./segment-store-file.ts";
 
-/** Says which part of the last segment counts. */
+/** The valid part of the last segment. */
 interface Tail {
   /** The end of the last complete batch. */
   readonly usedBytes: number;
@@ -80,8 +78,8 @@ export function openSegmentStore(
     const scan = new SegmentScan();
     let done = 0;
     for (const [at, one] of opened.entries()) {
-      // The file may end with its last group, but a group counts up to the next sector. So this may
-      // exceed the total.
+      // The file may end with its last group, while a group's size is rounded up to a sector, so
+      // this can exceed the total.
       scan.read(one, {
         ends: opened[at + 1]?.head.previousBytes,
         onProgress: (bytes) => onProgress?.(Math.min(done + bytes, total), total),
@@ -100,14 +98,13 @@ export function openSegmentStore(
 }
 
 /**
- * Makes the segment in which the store goes on, and adds it to `opened`. Groups of the last segment
- * that may not be on the disk are copied to it. Returns the path of the segment.
+ * Creates the segment in which the store continues, adds it to `opened`, and returns its path.
+ * Groups of the last segment that may not be durable are copied into it.
  */
 function continued(options: SegmentStoreOptions, opened: OpenedStoreSegment[], window: ReadWindow): string {
   const last = opened[opened.length - 1]!;
   const { reader, headBytes } = last;
-  // The last segment has only a head. The head was synced before the file got its name, so this
-  // segment can be used.
+  // The last segment has only a head, which was synced before the rename, so it can be used as is.
   if (reader.fileBytes <= headBytes) return reader.path;
   const tail = readTail(last);
   const number = reader.number + 1;
@@ -141,10 +138,7 @@ function continued(options: SegmentStoreOptions, opened: OpenedStoreSegment[], w
 }
 
 function readTail({ reader, headBytes, groupNumber }: OpenedStoreSegment): Tail {
-  /**
-   * The first is the end of the last complete batch that is known to be synced. The others are the
-   * ends of the batches after it.
-   */
+  /** End offsets of batches, starting with the last complete one that is known to be synced. */
   const ends: number[] = [headBytes];
   let number = groupNumber;
   let known = headBytes;
@@ -167,8 +161,8 @@ function readTail({ reader, headBytes, groupNumber }: OpenedStoreSegment): Tail 
 }
 
 /**
- * Returns true if a valid group after `offset` says that the segment was synced beyond `offset`. A
- * group may begin at any sector, so each of them is tried.
+ * Returns whether a valid group after `offset` shows that the segment was synced beyond `offset`.
+ * Tries every sector, since a group may start at any of them.
  */
 function wasSynced(reader: SegmentReader, offset: number): boolean {
   for (let at = offset; at + GROUP_HEADER_BYTES <= reader.fileBytes; at += SECTOR_BYTES) {
@@ -179,12 +173,12 @@ function wasSynced(reader: SegmentReader, offset: number): boolean {
   return false;
 }
 
-/** Collects the index and the segments while the segments are read in their order. */
+/** Builds the index and the segment list as the segments are read in order. */
 class SegmentScan {
   readonly index = new RecordIndex();
   readonly segments: StoreSegment[] = [];
   groupNumber = 0;
-  /** The number of records that the last complete batch gives. */
+  /** The record count according to the last complete batch. */
   records = 0;
 
   read(
@@ -212,7 +206,7 @@ class SegmentScan {
       file: undefined,
     };
     this.segments.push(segment);
-    // All of the last segment counts. Either it has just been written, or it has only a head.
+    // The last segment is valid in full: it was either just written or has only a head.
     const ends = about.ends ?? fileBytes;
     const pending = new PendingBatch();
     let offset = headBytes;

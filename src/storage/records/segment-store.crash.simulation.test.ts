@@ -1,8 +1,7 @@
 /**
- * Tests the default store with power losses, cut files and flipped bits. After each of them, the
- * store must hold the state after one of its batches. It may not lose a synced batch, and may not
- * hold a part of a batch. Otherwise it must refuse to open, with a CORRUPT that names the file and
- * the offset.
+ * Tests the default store under power failures, truncated files and flipped bits. After each fault,
+ * the store must either hold the state as of one of its batches, with no synced batch lost and no
+ * partial batch, or fail to open with a CORRUPT error that names the file and offset.
  */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
@@ -36,7 +35,7 @@ function describeRecords(records: Iterable<readonly [Uint8Array, Uint8Array]>): 
     .join(" ");
 }
 
-/** The states that the store should have after each of its batches. */
+/** The expected state of the store after each batch. */
 class Model {
   readonly #records = new Map<string, readonly [Uint8Array, Uint8Array]>();
   readonly states: string[] = [""];
@@ -52,7 +51,7 @@ class Model {
     this.begun = this.states.length - 1;
   }
 
-  /** Fails unless `found` is the state after the last synced batch or after a later one. */
+  /** Fails unless `found` is the state as of the last synced batch or a later one. */
   check(found: string, context: string): void {
     const possible = this.states.slice(this.synced);
     assert.ok(possible.includes(found), `${context}: not one of the ${possible.length} last states: ${found.slice(0, 300)}`);
@@ -61,7 +60,7 @@ class Model {
 
 /**
  * Writes random batches: new revisions, deletions of old ones, and one name that is replaced each
- * time. Now and then it syncs the store and rewrites segments.
+ * time. Occasionally syncs the store and rewrites segments.
  */
 function live(store: SegmentStore, model: Model, about: { readonly seed: number; readonly batches: number }): void {
   const random = seededRandom(about.seed);
@@ -124,7 +123,7 @@ function operationsOfLife(seed: number): { readonly operations: number; readonly
   return { operations: whole.operations, first };
 }
 
-describe("power lost in a store", () => {
+describe("power failure in a store", () => {
   test("old segments are rewritten and removed in a run without a crash", () => {
     const fileSystem = newSim();
     const model = run(fileSystem, { seed: 3, batches: 400 });
@@ -147,7 +146,7 @@ describe("power lost in a store", () => {
     });
   }
 
-  test("crashes during opening do no harm, and the store goes on", () => {
+  test("crashes while opening are harmless, and the store keeps working", () => {
     const { operations, first } = operationsOfLife(5);
     for (let at = first; at < operations; at += 3) {
       const fileSystem = newSim(500 + at);
@@ -174,7 +173,7 @@ describe("power lost in a store", () => {
     }
   });
 
-  test("records that were read after the process died survive a crash", () => {
+  test("records read after a process death survive a later power failure", () => {
     const { operations, first } = operationsOfLife(7);
     for (let at = first; at < operations; at += 2) {
       const fileSystem = newSim(900 + at);
@@ -188,7 +187,7 @@ describe("power lost in a store", () => {
     }
   });
 
-  test("random runs with several openings leave whole batches, for a hundred seeds", () => {
+  test("random runs with several reopens leave whole batches, for 100 seeds", () => {
     for (let seed = 0; seed < 100; seed++) {
       const fileSystem = newSim(seed);
       const model = new Model();
@@ -209,8 +208,8 @@ describe("power lost in a store", () => {
         if (random.uint32() % 3 === 0) fileSystem.endProcess();
         else fileSystem.crash();
         const found = contents(opened(fileSystem, `seed ${seed}, life ${life}`));
-        // All rounds write the same keys, so only the first can be compared as a whole. The other
-        // stores only have to open.
+        // All rounds write the same keys, so only the first can be compared in full. The others
+        // only have to open.
         if (life === 0) own.check(found, `seed ${seed}`);
       }
       assert.equal(model.begun, 0);
@@ -247,8 +246,8 @@ describe("power lost in a store", () => {
   });
 });
 
-describe("the files of a store", () => {
-  /** Writes batches of up to a sector each. The first `synced` of them are synced. */
+describe("store files", () => {
+  /** Writes batches of up to one sector each, syncing the first `synced` of them. */
   function written(
     synced: number,
     unsynced: number,
@@ -268,7 +267,7 @@ describe("the files of a store", () => {
     return { fileSystem, path: store.end.path, model };
   }
 
-  test("a file that is cut at any byte of its last batches leaves whole batches", () => {
+  test("a file truncated at any byte of its last batches leaves whole batches", () => {
     const { fileSystem, path, model } = written(3, 5);
     const length = fileSystem.contents(path).byteLength;
     for (let cut = 512; cut <= length; cut++) {
@@ -280,13 +279,13 @@ describe("the files of a store", () => {
       } catch (error) {
         assert.fail(`cut at ${cut}: ${String(error)}`);
       }
-      // The file does not say any more what was synced. Only the caller can know that.
+      // The file no longer records what was synced. Only the caller can know that.
       assert.ok(model.states.includes(found), `cut at ${cut}`);
       if (cut >= 512 * 5) model.check(found, `cut at ${cut}`);
     }
   });
 
-  test("a flipped bit in a synced batch is CORRUPT with file and offset, and in another batch it loses only unsynced batches", () => {
+  test("a flipped bit is CORRUPT with file and offset in a synced batch, and otherwise loses only unsynced batches", () => {
     const { fileSystem, path, model } = written(3, 4);
     const length = fileSystem.contents(path).byteLength;
     let corrupt = 0;
@@ -309,7 +308,7 @@ describe("the files of a store", () => {
     assert.ok(corrupt > 50);
   });
 
-  test("a missing or cut file is CORRUPT, unless it is the last one", () => {
+  test("a missing or truncated file is CORRUPT unless it is the last one", () => {
     const fileSystem = newSim();
     run(fileSystem, { seed: 4, batches: 40 });
     const segments = fileSystem.paths().filter((path) => path.endsWith(".records"));
@@ -333,12 +332,12 @@ describe("the files of a store", () => {
     }
   });
 
-  test("a file that is cut or changed while the store runs is CORRUPT when it is read", () => {
+  test("a file truncated or modified at runtime is CORRUPT when read", () => {
     for (const harm of ["cut", "overwrite"] as const) {
       const { fileSystem } = written(6, 0);
       const store = openSegmentStore(optionsOf(fileSystem, 65_536));
-      // Opening has copied the last batch to a new file, because it could not know that the batch
-      // was synced.
+      // Opening copied the last batch to a new file, because it could not know that the batch was
+      // synced.
       const { path } = store.end;
       if (harm === "cut") fileSystem.truncate(path, 512 * 4);
       else fileSystem.flipBit(path, 512 * 4 + 120, 3);
@@ -351,7 +350,7 @@ describe("the files of a store", () => {
     }
   });
 
-  test("a store keeps its records when the disk has no space for a batch, and goes on when there is space again", () => {
+  test("a store keeps its records when a batch does not fit on disk, and continues once there is space", () => {
     for (let free = 0; free < 6; free++) {
       const fileSystem = newSim();
       const store = SegmentStore.begin(optionsOf(fileSystem));

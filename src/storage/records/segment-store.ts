@@ -1,14 +1,14 @@
 /**
- * The default record store. It appends to segment files, keeps an index in memory and reads records
- * with pread. All methods are synchronous, and each call does a small piece of work, so that the
- * disk thread can do other things in between. segment-store-recovery.ts opens the store again.
+ * The default record store: append-only segment files with an in-memory index, read with pread. All
+ * methods are synchronous and do little work per call, so that the disk thread can interleave other
+ * requests. segment-store-recovery.ts reopens the store.
  *
- * When more than half of the stored bytes are dead, the oldest segment is removed. Before that, its
- * live records are written again at the end and synced. Only the oldest segment is ever removed. So
- * when a deletion is removed with its segment, all older copies of its record are gone already.
+ * When more than half of the stored bytes are dead, the oldest segment's live records are rewritten
+ * at the end and synced, and the segment is removed. Only the oldest segment is ever removed, so by
+ * the time a tombstone is dropped, all older copies of its record are gone.
  *
- * Batches are written at once, but they are durable only after sync(). If a file call fails, the
- * store must not be used any more. The only exception is a write that finds no space on the disk.
+ * Batches are written immediately but are durable only after sync(). The store must not be used
+ * after a failed file operation, except for a write that ran out of disk space.
  */
 import { assertInvariant, invalidArgument } from "../../errors.ts";
 import type { FileHandle } from "../../host/file-system.ts";
@@ -34,26 +34,20 @@ import { createStoreSegment, type SegmentStoreOptions, type StoreSegment } from 
 export const STORE_SEGMENT_BYTES: number = 32 * 1024 * 1024;
 export const STORE_SEGMENT_BYTES_MIN = 4096;
 
-/** The store syncs by itself when about this many bytes are not synced. So no sync takes long. */
+/** The store syncs automatically at about this many unsynced bytes, which keeps every sync short. */
 const UNSYNCED_BYTES_MAX = 1024 * 1024;
-/**
- * For each byte that is written, rewriting may read this many bytes. That is more than it needs to
- * keep up.
- */
+/** Bytes that rewriting may read per byte written. This is more than it needs to keep up. */
 const REWRITE_PACE = 4;
-/** The number of older segments whose files may be open at once. */
+/** Maximum number of older segments with an open file. */
 const OPEN_FILES_MAX = 8;
 const WINDOW_BYTES = 256 * 1024;
-/** When a page was too short for its last record, the longer page gets this much more space. */
+/** Headroom added when a page has to grow to fit its last record. */
 const PAGE_SPARE_BYTES = 16 * 1024;
 const NOTHING = new Uint8Array(0);
 const WINDOWS_MAX = 8;
-/** Memory for records that are rewritten is kept up to this length. */
+/** The buffer for rewritten records is retained up to this size. */
 const MOVED_BYTES_KEPT: number = 2 * 1024 * 1024;
-/**
- * If a record begins this close after the last one that was read, the bytes after it are read too,
- * because they may be needed next.
- */
+/** A record that starts within this distance of the last one read triggers read-ahead. */
 const WINDOW_GAP_BYTES = 64 * 1024;
 
 export class SegmentStore {
@@ -65,34 +59,28 @@ export class SegmentStore {
   #groupNumber: number;
   /** The last segment is synced up to here. */
   #durableBytes: number;
-  /** The end of the unfinished batch in the last segment. It is 0 if there is no such batch. */
+  /** The end of the unfinished batch in the last segment, or 0 if there is none. */
   #batchBytes = 0;
   /**
-   * Parts of an abandoned batch may lie after the end of the last segment. So the next batch begins
-   * a new segment.
+   * Parts of an aborted batch may follow the end of the last segment, so the next batch must start
+   * a new one.
    */
   #mustRoll = false;
   #rewriting: { readonly segment: StoreSegment; readonly reader: SegmentReader; offset: number } | undefined;
-  /**
-   * The memory with which segments are rewritten. It is used again each time, because V8 collects
-   * garbage of this size late.
-   */
+  /** Buffers for rewriting segments. They are reused because V8 is slow to collect garbage of this size. */
   readonly #rewriteWindow = new ReadWindow();
   #moved: Uint8Array = NOTHING;
   /** How many bytes rewriting may still read while other work waits. */
   #rewriteCredit = 0;
   #readings = 0;
-  /** It is true if a record has died or a segment was added since #isWasteful() was last false. */
+  /** Whether a record has died or a segment was added since #isWasteful() was last false. */
   #mayBeWasteful = true;
-  /** The disk is full. So dead records are removed even if there are few of them. */
+  /** Whether the disk is full, in which case dead records are reclaimed even if there are few. */
   #isTight = false;
   /** `bytes` is the part of `buffer` that was filled by the last read. */
   readonly #windows = new Map<StoreSegment, { from: number; buffer: Uint8Array; bytes: Uint8Array; lastEnd: number }>();
 
-  /**
-   * `found` is what opening has read or begin() has made. The last segment is open for writing, and
-   * is synced.
-   */
+  /** `found` comes from recovery or begin(). The last segment is synced and open for writing. */
   constructor(
     options: SegmentStoreOptions,
     found: { readonly index: RecordIndex; readonly segments: StoreSegment[]; readonly groupNumber: number },
@@ -105,7 +93,7 @@ export class SegmentStore {
     for (const segment of found.segments) this.#slots[segment.slot] = segment;
   }
 
-  /** Makes the directory and an empty store in it. */
+  /** Creates the directory and an empty store in it. */
   static begin(options: SegmentStoreOptions): SegmentStore {
     options.fileSystem.makeDirectory(options.directory);
     const segment = createStoreSegment(options, { slot: 0, groupNumber: 1, head: { store: 1, segment: 1, previousBytes: 0 } });
@@ -125,7 +113,7 @@ export class SegmentStore {
     return { path: this.#current.path, offset: this.#current.usedBytes };
   }
 
-  /** The length of all files, and how much of it rewriting would free. */
+  /** Total file size, and how much of it rewriting would free. */
   get bytes(): { readonly used: number; readonly free: number } {
     let used = 0;
     let live = 0;
@@ -145,10 +133,10 @@ export class SegmentStore {
 
   /**
    * Writes one part of a batch. The batch takes effect when its last part is written. A key may
-   * occur only once in a batch.
+   * occur only once per batch.
    *
-   * The part begins with free space for a header. This method fills in the header, and the
-   * checksums of the puts. Throws INVALID_ARGUMENT if the records cannot be read.
+   * The part starts with space for a header. This method fills in the header and the checksums of
+   * the puts. Throws INVALID_ARGUMENT if the records are malformed.
    */
   write(part: Uint8Array, last: boolean): void {
     const pending = this.#pending;
@@ -204,11 +192,11 @@ export class SegmentStore {
     return this.#batchBytes > 0;
   }
 
-  /** Gives up the unfinished batch. */
+  /** Aborts the unfinished batch. */
   abort(): void {
     this.#pending.clear();
     this.#batchBytes = 0;
-    // Parts of this batch may lie after the end. They must never be read as parts of another batch.
+    // Parts of this batch may follow the end, and must never be read as parts of another.
     this.#mustRoll = true;
   }
 
@@ -217,9 +205,7 @@ export class SegmentStore {
     this.#syncTo(this.#current.usedBytes);
   }
 
-  /**
-   * Reads a range as it is now. Later writes do not change the result. The reading must be closed.
-   */
+  /** Opens a cursor over a range, unaffected by later writes. The cursor must be closed. */
   openReading(range: RecordRange): StoreReading {
     this.#readings++;
     return new StoreReading(this.#index.freeze(range), {
@@ -231,8 +217,8 @@ export class SegmentStore {
   }
 
   /**
-   * Does one small piece of rewriting, if there is enough to gain. With `onlyUrgent` it does only
-   * as much as is needed to keep up with the writes. Returns true if there may be more to do.
+   * Performs one slice of rewriting, if there is enough to reclaim. With `onlyUrgent`, does only as
+   * much as is needed to keep up with writes. Returns whether more may remain.
    */
   background(onlyUrgent: boolean): boolean {
     if (this.#batchBytes > 0 || this.#readings > 0 || (onlyUrgent && this.#rewriteCredit <= 0)) return false;
@@ -246,9 +232,9 @@ export class SegmentStore {
   }
 
   /**
-   * Prepares to free space on a full disk. If more than half of the stored bytes are dead,
-   * background() then removes them. If the last segment is more than half dead, a new one is begun,
-   * so that it can be removed too. Returns false if there is too little to free.
+   * Prepares to reclaim space on a full disk, so that background() removes the dead records if they
+   * make up more than half of the stored bytes. If the last segment is more than half dead, starts
+   * a new one so that it can be removed too. Returns false if there is too little to reclaim.
    */
   squeeze(): boolean {
     const { used, free } = this.bytes;
@@ -260,10 +246,7 @@ export class SegmentStore {
     return true;
   }
 
-  /**
-   * Syncs what was written, and notes in the file that it is synced. So the next opening has
-   * nothing to copy.
-   */
+  /** Syncs, and records the sync in the file so that the next open has nothing to copy. */
   close(): void {
     const current = this.#current;
     try {
@@ -299,7 +282,7 @@ export class SegmentStore {
     writePart(part, { durableBytes: this.#durableBytes, flags, records });
     const number = this.#groupNumber + 1;
     sealGroup({ place: { segment: current.number, nonce: current.nonce, offset }, kind: "data", number }, part);
-    // A number is never used again, not even after a failure.
+    // Numbers are never reused, even after a failure.
     this.#groupNumber = number;
     current.file!.write(part, offset);
     current.fileBytes = Math.max(current.fileBytes, offset + roundUpToSector(part.byteLength));
@@ -401,14 +384,14 @@ export class SegmentStore {
     this.#moved = grown;
   }
 
-  /** The part has room in front. */
+  /** The part starts with space for a header. */
   #writeMoved(part: Uint8Array): void {
     try {
       if (this.#mustRoll || this.#current.usedBytes >= this.#options.segmentBytes) this.#roll();
       this.#append(part, { flags: PART_LAST | PART_MOVED, records: this.#index.count, offset: this.#current.usedBytes });
     } catch (error) {
       this.#mustRoll = true;
-      // The next rewriting begins at the front again. It skips the records that were moved already.
+      // The next rewrite starts over, skipping the records that were already moved.
       this.#rewriting?.reader.close();
       this.#rewriting = undefined;
       throw error;
@@ -428,7 +411,7 @@ export class SegmentStore {
     this.#syncIfLong(current.usedBytes);
   }
 
-  /** Removes the oldest segment. Its live records were moved before. */
+  /** Removes the oldest segment, whose live records have been moved. */
   #removeOldest(): void {
     const { segment, reader } = this.#rewriting!;
     assertInvariant(
@@ -442,17 +425,14 @@ export class SegmentStore {
     this.#windows.delete(segment);
     const { fileSystem, directory } = this.#options;
     fileSystem.remove(segment.path);
-    // Only one segment is removed at a time. So a crash cannot leave a gap between the other
-    // segments.
+    // Segments are removed one at a time, so a crash cannot leave a gap among the others.
     fileSystem.syncDirectory(directory);
     this.#segments.shift();
     this.#mayBeWasteful = true;
     this.#slots[segment.slot] = undefined;
   }
 
-  /**
-   * Returns the record at a place, and verifies it. It is a view that is valid until the next call.
-   */
+  /** Reads and verifies the record at a position. Returns a view that is valid until the next call. */
   #read(place: number, bytes: number): Uint8Array {
     const slot = Math.floor(place / OFFSET_SPAN);
     const offset = place % OFFSET_SPAN;
@@ -465,10 +445,7 @@ export class SegmentStore {
     return record;
   }
 
-  /**
-   * Reads bytes of a segment. If records are read one after another, it reads many at once and
-   * keeps them.
-   */
+  /** Reads bytes from a segment, with read-ahead for sequential access. */
   #bytesAt(segment: StoreSegment, offset: number, bytes: number): Uint8Array {
     let window = this.#windows.get(segment);
     if (window === undefined) {
@@ -477,8 +454,7 @@ export class SegmentStore {
     } else this.#windows.delete(segment);
     this.#windows.set(segment, window);
     const isInside = offset >= window.from && offset + bytes <= window.from + window.bytes.byteLength;
-    // The kept bytes do not include what was written to the segment later. That is read from the
-    // file.
+    // The read-ahead window excludes later writes to the segment, which are read from the file.
     const isNear = offset >= window.lastEnd && offset - window.lastEnd < WINDOW_GAP_BYTES && window.lastEnd >= 0;
     window.lastEnd = offset + bytes;
     if (isInside) return window.bytes.subarray(offset - window.from, offset - window.from + bytes);
@@ -510,7 +486,7 @@ export class SegmentStore {
   }
 }
 
-/** Reads a range of records, page by page. */
+/** A cursor that reads a range of records page by page. */
 export class StoreReading {
   readonly #frozen: FrozenIndex;
   readonly #from: { read(place: number, bytes: number): Uint8Array; onClose(): void };
@@ -522,10 +498,9 @@ export class StoreReading {
   }
 
   /**
-   * Returns the next records, as a part of a batch with free space for a header. A page has about
-   * `bytesMax` bytes, and at least one record. At the end it returns undefined and closes the
-   * reading. The page lies at the beginning of its own buffer. That is the buffer of `into` if it
-   * is long enough.
+   * Returns the next page, formatted as a batch part with space for a header. A page holds about
+   * `bytesMax` bytes and at least one record. At the end, returns undefined and closes the cursor.
+   * The page starts at offset 0 of its own buffer, which is that of `into` if large enough.
    */
   read(bytesMax: number, into?: Uint8Array): Uint8Array | undefined {
     if (this.#closed) return undefined;
@@ -541,8 +516,7 @@ export class StoreReading {
       }
       const record = this.#from.read(next.place, next.bytes);
       if (used + record.byteLength > page.byteLength) {
-        // The longer page has some more space, so that it also fits when it is used for the next
-        // page.
+        // Add headroom, so that the buffer also fits the next page when it is reused.
         const grown = new Uint8Array(used + record.byteLength + PAGE_SPARE_BYTES);
         grown.set(page.subarray(0, used));
         page = grown;

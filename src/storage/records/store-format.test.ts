@@ -13,7 +13,7 @@ after(() => rmSync(root, { recursive: true, force: true }));
 
 const TAG = 1;
 const RECORDS = 3_000;
-/** The number of the record whose value is longer than a page. */
+/** Number of the record whose value is larger than a page. */
 const LARGE = 700;
 
 function valueOf(n: number): Uint8Array {
@@ -21,7 +21,7 @@ function valueOf(n: number): Uint8Array {
 }
 
 for (const thread of ["worker", "inline"] as const) {
-  test(`the memory of finished pages is used again, and every record is read correctly, ${thread}`, async () => {
+  test(`the memory of finished pages is reused, and every record is read correctly, ${thread}`, async () => {
     const storage = await openDiskStorage({ directory: path.join(root, thread), unsafeNoFsync: true, thread });
     await storage.found(meta());
     const store = await storage.createStore();
@@ -51,8 +51,7 @@ for (const thread of ["worker", "inline"] as const) {
       pages++;
     }
     assert.equal(read, RECORDS);
-    // One buffer is read while another is filled. Each of them may be replaced once by a longer
-    // one.
+    // One buffer is read while another is filled, and each may be replaced once by a larger one.
     if (thread === "inline")
       assert.ok(buffers.size <= 4 && pages > buffers.size + 2, `${buffers.size} buffers for ${pages} pages`);
     await storage.close();

@@ -1,8 +1,7 @@
 /**
- * The bytes in the segments of a store. A segment consists of groups, as the log does
- * (log-format.ts). Each group is one part of a batch. The parts of a batch lie one after another in
- * the same segment. A batch without its last part does not count. docs/formats.md describes every
- * byte.
+ * The on-disk format of a store's segments. Like the log (log-format.ts), a segment consists of
+ * groups. Each group is one part of a batch, and a batch's parts are contiguous within one segment.
+ * A batch without its last part is ignored. docs/formats.md describes every byte.
  *
  *   head     JSON: { store: 1, segment, previousBytes }, see StoreHead in segment-store-file.ts
  *   part     begins every other group: f64 durableBytes | u32 flags | u32 zero | f64 records
@@ -14,37 +13,31 @@ import { crc32Between } from "../../core/checksum.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, writeRecordHeader } from "../log/log-format.ts";
 import type { RecordBatch } from "./record-store.ts";
 
-/** The kinds of records in a store. The log uses other numbers. */
+/** Record kinds in a store, distinct from those of the log. */
 export const RECORD_STORE_HEAD = 32;
 export const RECORD_PART = 33;
 export const RECORD_PUT = 34;
 export const RECORD_DELETE = 35;
 
-/** The flag of the part that ends its batch. */
+/** Flags the last part of a batch. */
 export const PART_LAST = 1;
-/**
- * The flag of a part with records that were moved here from an older segment. They do not change
- * the store's contents.
- */
+/** Flags a part whose records were moved from an older segment. They do not change the store's contents. */
 export const PART_MOVED = 2;
 
 const PART_BYTES = 24;
-/**
- * The free space at the beginning of a part. The store writes the header of the group there, and
- * the record that describes the part.
- */
+/** Space reserved at the start of a part for the group header and the record that describes the part. */
 export const PART_ROOM_BYTES: number = GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES + PART_BYTES;
-/** A part is full when it has this many bytes. Its last record may make it longer. */
+/** Size at which a part is full. Its last record may take it beyond this. */
 export const PART_BYTES_MAX: number = 256 * 1024;
 /**
- * The memory of a part is used again up to this length. It is enough for the longest value that the
- * engine accepts by default.
+ * A part's buffer is reused up to this size, which fits the largest value that the engine accepts
+ * by default.
  */
 const PART_MEMORY_BYTES_MAX: number = 2 * 1024 * 1024;
 const PART_MEMORY_BYTES_MIN = 4096;
-/** The bytes that a put takes in addition to its key and value. */
+/** Size of a put, excluding its key and value. */
 export const PUT_OVERHEAD_BYTES: number = LOG_RECORD_HEADER_BYTES + 5;
-/** Up to this length, a call of zlib takes longer than computing the same checksum here. */
+/** Up to this size, computing the checksum here is faster than calling zlib. */
 const SHORT_PUT_BYTES_MAX = 512;
 
 /** Describes a part of a batch. */
@@ -52,14 +45,11 @@ export interface Part {
   /** The segment was synced up to here when the part was written. */
   readonly durableBytes: number;
   readonly flags: number;
-  /** The number of records in the store after this batch. It is 0 in all parts but the last. */
+  /** The store's record count after this batch. 0 in all parts but the last. */
   readonly records: number;
 }
 
-/**
- * Writes the record that describes the part. It lies between the group's header and the other
- * records.
- */
+/** Writes the record that describes the part, between the group header and the other records. */
 export function writePart(group: Uint8Array, part: Part): void {
   const view = new DataView(group.buffer, group.byteOffset, PART_ROOM_BYTES);
   const at = writeRecordHeader(view, GROUP_HEADER_BYTES, { kind: RECORD_PART, bytes: PART_BYTES });
@@ -83,21 +73,19 @@ export function readPart(group: Uint8Array): Part | undefined {
 }
 
 /**
- * Receives the records of a part, in their order. They are given as offsets in the part's bytes,
- * because a view for each record would cost more than the rest.
+ * Receives a part's records in order, as offsets into its bytes, because allocating a view per
+ * record would dominate the cost.
  */
 export interface PartReader {
   /**
-   * The record goes from `at` to `end`, with its header. The value lies between the key and `end`.
+   * The record spans `at` to `end`, including its header. The value runs from the end of the key to
+   * `end`.
    */
   put(keyAt: number, keyBytes: number, at: number, end: number): void;
   delete(keyAt: number, keyBytes: number): void;
 }
 
-/**
- * Reads the records of a part. Returns undefined if all is well, and else a text that says what is
- * wrong.
- */
+/** Reads the records of a part. Returns undefined on success, or a description of the problem. */
 export function readRecords(bytes: Uint8Array, reader: PartReader): string | undefined {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   for (let at = PART_ROOM_BYTES; at < bytes.byteLength;) {
@@ -119,8 +107,8 @@ export function readRecords(bytes: Uint8Array, reader: PartReader): string | und
 }
 
 /**
- * Returns the checksum of a put. Each put contains its own, so that it can be read and verified
- * alone. The record goes from `at` to `end`, with its header.
+ * Returns the checksum of the put that spans `at` to `end`, including its header. Each put has its
+ * own checksum so that it can be read and verified alone.
  */
 export function putChecksum(view: DataView, at: number, end: number): number {
   const from = at + LOG_RECORD_HEADER_BYTES + 4;
@@ -128,10 +116,7 @@ export function putChecksum(view: DataView, at: number, end: number): number {
   return crc32(new Uint8Array(view.buffer, view.byteOffset + from, end - from));
 }
 
-/**
- * Returns the key and the value of a put that was read from a segment. Returns undefined if the
- * bytes are damaged.
- */
+/** Returns the key and value of a put read from a segment, or undefined if it is corrupt. */
 export function readPut(record: Uint8Array): { readonly key: Uint8Array; readonly value: Uint8Array } | undefined {
   if (record.byteLength < PUT_OVERHEAD_BYTES) return undefined;
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
@@ -143,17 +128,17 @@ export function readPut(record: Uint8Array): { readonly key: Uint8Array; readonl
 }
 
 /**
- * Packs puts and deletions into the parts of a batch, and leaves space for the header that the
- * store adds. The store also adds the checksums of the puts, so that its own thread does this work.
- * For this the parts lie in shared memory. All parts use the same memory, because many short-lived
- * buffers of this size would keep the garbage collector busy.
+ * Packs puts and deletes into the parts of a batch, leaving space for the header that the store
+ * adds. The store also fills in the checksums of the puts, to move that work to its own thread, so
+ * the parts are in shared memory. All parts reuse one buffer, because many short-lived buffers of
+ * this size would cause GC pressure.
  */
 export class PartWriter {
   #bytes: Uint8Array = new Uint8Array(0);
   #view: DataView = new DataView(this.#bytes.buffer);
   #used = PART_ROOM_BYTES;
 
-  /** The length of the part so far, with the space for the header. */
+  /** Current size of the part, including the space for the header. */
   get usedBytes(): number {
     return this.#used;
   }
@@ -162,12 +147,12 @@ export class PartWriter {
     return this.#used === PART_ROOM_BYTES;
   }
 
-  /** Tells whether the part should be written before more records are added. */
+  /** Whether the part should be written before more records are added. */
   get isFull(): boolean {
     return this.#used >= PART_BYTES_MAX;
   }
 
-  /** Forgets the part so far. */
+  /** Discards the current part. */
   clear(): void {
     this.#used = PART_ROOM_BYTES;
   }
@@ -179,8 +164,8 @@ export class PartWriter {
   }
 
   /**
-   * Begins a put, but does not write its key and value. Returns where the key belongs in `bytes`.
-   * The value follows the key.
+   * Reserves a put without writing its key and value. Returns the key's offset in `bytes`, which
+   * the value follows.
    */
   beginPut(keyBytes: number, valueBytes: number): number {
     const body = this.#begin(RECORD_PUT, 5 + keyBytes + valueBytes);
@@ -194,14 +179,14 @@ export class PartWriter {
     this.#bytes.set(key, at);
   }
 
-  /** Begins a deletion, but does not write its key. Returns where the key belongs in `bytes`. */
+  /** Reserves a delete without writing its key. Returns the key's offset in `bytes`. */
   beginDelete(keyBytes: number): number {
     const body = this.#begin(RECORD_DELETE, 1 + keyBytes);
     this.#view.setUint8(body, keyBytes);
     return body + 1;
   }
 
-  /** The memory of the part. It is valid until the next record is begun. */
+  /** The part's buffer. Valid until the next record is started. */
   get bytes(): Uint8Array {
     return this.#bytes;
   }
@@ -211,14 +196,14 @@ export class PartWriter {
   }
 
   /**
-   * Returns the part and begins the next one in the same memory. So the returned view is valid only
-   * until the next record is begun.
+   * Returns the part and starts the next one in the same buffer, so the view is valid only until
+   * the next record is started.
    */
   take(): Uint8Array {
     if (this.#bytes.length === 0) this.#grow(PART_ROOM_BYTES);
     const taken = this.#bytes.subarray(0, this.#used);
     this.#used = PART_ROOM_BYTES;
-    // A single long record may have made the memory large. Then it is not kept.
+    // Drop a buffer that a single large record has inflated.
     if (this.#bytes.length > PART_MEMORY_BYTES_MAX) this.#bytes = new Uint8Array(0);
     return taken;
   }
@@ -262,10 +247,7 @@ export class BatchReader implements PartReader {
   readonly deletes: Uint8Array[] = [];
   #part: Uint8Array = new Uint8Array(0);
 
-  /**
-   * Copies the records of a part. Returns undefined if all is well, and else a text that says what
-   * is wrong.
-   */
+  /** Copies the records of a part. Returns undefined on success, or a description of the problem. */
   add(part: Uint8Array): string | undefined {
     this.#part = part;
     return readRecords(part, this);

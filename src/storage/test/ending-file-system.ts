@@ -1,12 +1,12 @@
 import type { FileSystem } from "../../host/file-system.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 
-/** The message of the error with which endingAfter() ends. */
+/** The message of the error that endingAfter() throws. */
 export const KILLED = "killed";
 
 /**
- * Returns the real file system for a process that is killed. The first `changes` changes are made.
- * The one after that throws.
+ * Returns the real file system as seen by a process that is killed: the first `changes`
+ * modifications succeed, and the next one throws.
  */
 export function endingAfter(changes: number): FileSystem {
   const real = createNodeFileSystem({ sync: false });

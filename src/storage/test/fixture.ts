@@ -1,6 +1,6 @@
 /**
- * Helpers for the storage tests: entries, a Random with a seed, and a disk whose server runs in
- * this thread. The server handles each request in a microtask after post().
+ * Storage test helpers: entries, a seeded Random, and a disk whose server runs on this thread and
+ * handles each request in a microtask after post().
  */
 import assert from "node:assert/strict";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
@@ -55,12 +55,12 @@ export function entry(index: number, term: number, payloadBytes = 40, salt = 0):
   });
 }
 
-/** Returns the contents of entries as text, so that tests can compare them. */
+/** Formats entries as text for comparison. */
 export function plain(entries: readonly Entry[]): readonly string[] {
   return entries.map((one) => `${one.index}/${one.term}/${Buffer.from(one.record).toString("base64")}`);
 }
 
-/** A port with a server in this thread. After a simulated crash it does not answer any more. */
+/** A port whose server runs on this thread. It stops responding after a simulated crash. */
 export class DirectPort implements DiskPort {
   readonly server: DiskServer;
   crashed = false;
@@ -105,16 +105,10 @@ export interface OpenedSim {
   readonly port: DirectPort;
 }
 
-/**
- * The number of openings in this process. Each gets another seed, because the names of stores are
- * random.
- */
+/** Number of opens in this process. Each gets a different seed because store names are random. */
 let openings = 6;
 
-/**
- * Opens a storage on a simulated disk. Rejects with SimulatedCrash if the power is lost while it
- * opens.
- */
+/** Opens a storage on a simulated disk. Rejects with SimulatedCrash if power fails while it is opening. */
 export async function openSim(
   fileSystem: SimFileSystem,
   options: {
@@ -144,7 +138,7 @@ export function newSim(seed = 1): SimFileSystem {
   return new SimFileSystem({ random: seededRandom(seed) });
 }
 
-/** Writes an image of the state after an entry, and makes the log name it. */
+/** Writes a snapshot of the state as of an entry, and makes the log reference it. */
 export async function nameImage(
   storage: Storage,
   image: { readonly index: number; readonly term?: number; readonly bytes?: Uint8Array; readonly resetLog?: boolean },
@@ -159,7 +153,7 @@ export async function nameImage(
   }
 }
 
-/** Returns the image that the log names. */
+/** Returns the snapshot that the log references. */
 export async function readImage(storage: Storage): Promise<Buffer | undefined> {
   if (storage.store === undefined) return undefined;
   const pages: Uint8Array[] = [];
@@ -167,7 +161,7 @@ export async function readImage(storage: Storage): Promise<Buffer | undefined> {
   return Buffer.concat(pages);
 }
 
-/** Reads all entries of the log. */
+/** Reads every entry in the log. */
 export async function readAll(store: LogStore): Promise<readonly Entry[]> {
   const found: Entry[] = [];
   for (let next = store.firstIndex; next <= store.lastIndex; next = store.firstIndex + found.length) {

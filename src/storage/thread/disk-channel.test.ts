@@ -6,7 +6,7 @@ import fc from "fast-check";
 import { createChannelMemory, packReply, RequestReceiver, RequestSender, unpackReply, type DiskMessage } from "./disk-channel.ts";
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
 
-/** Each buffer is full of its own number, so that the wrong one shows. */
+/** Each buffer is filled with its own number, so that a mix-up is visible. */
 const buffers: Uint8Array[] = [1, 2, 3].map((number) => new Uint8Array(new SharedArrayBuffer(64)).fill(number));
 buffers.push(new Uint8Array(64).fill(4));
 
@@ -24,7 +24,7 @@ function connect() {
     nextMessage: () => receiveMessageOnPort(port2)!.message as DiskMessage,
     onRequest: (request) => received.push(request),
   });
-  /** Does what the event loop does with one message. Returns false if there is none. */
+  /** Delivers one message, as the event loop would. Returns false if there is none. */
   const deliver = (): boolean => {
     const got = receiveMessageOnPort(port2);
     if (got !== undefined) receiver.onMessage(got.message as DiskMessage);
@@ -33,7 +33,7 @@ function connect() {
   return { sender, receiver, received, messages, deliver, close: () => port1.close() };
 }
 
-test("requests arrive once and in order, whether the thread is at the bell or in its event loop", () => {
+test("requests arrive once and in order, whether the thread is waiting on the futex or in its event loop", () => {
   const step = fc.oneof(
     {
       weight: 4,
@@ -59,7 +59,7 @@ test("requests arrive once and in order, whether the thread is at the bell or in
           sender.send(sent.at(-1)!);
         }
       }
-      // A thread that has left hears only of messages.
+      // A thread that has stopped waiting on the futex sees only messages.
       if (isAway) while (deliver());
       else receiver.receive();
       close();
@@ -69,7 +69,7 @@ test("requests arrive once and in order, whether the thread is at the bell or in
   );
 });
 
-test("appends from a known buffer need no message while the thread is at the bell", () => {
+test("appends from a known buffer need no message while the thread is waiting on the futex", () => {
   const { sender, receiver, received, messages, close } = connect();
   for (let id = 1; id <= 100; id++) {
     sender.send({ id, kind: "append", records: buffers[id % 2]!.subarray(0, 40) });
@@ -80,7 +80,7 @@ test("appends from a known buffer need no message while the thread is at the bel
   assert.equal(messages.length, 2);
 });
 
-test("a thread that leaves the bell after each request misses none", async () => {
+test("a thread that leaves the futex after each request misses none", async () => {
   const memory = createChannelMemory();
   const program = `
     const { parentPort, receiveMessageOnPort, workerData } = require("node:worker_threads");
@@ -108,7 +108,7 @@ test("a thread that leaves the bell after each request misses none", async () =>
   }
 });
 
-test("a reply is the same after it was packed", () => {
+test("a reply round-trips through packing", () => {
   const times = { syncs: 5, syncMs: 6.5, commits: 7, commitMs: 8.5 };
   const gauges = {
     firstIndex: 1,

@@ -1,32 +1,32 @@
 /**
- * Carries requests to the disk thread, in their order, and its replies back.
+ * Carries requests to the disk thread, in order, and its replies back.
  *
- * A message between threads is slow, because its objects are taken apart and built again. Almost
- * all requests are appends, whose records lie in shared memory already. So an append is only noted
- * in a ring of slots in shared memory. All other requests are messages. Request number n has slot
- * n modulo SLOTS. If that slot is empty, the request is the next message.
+ * Messages between threads are slow because their objects are cloned. Almost all requests are
+ * appends, whose records are already in shared memory, so an append only fills a slot in a shared
+ * ring buffer. All other requests are messages. Request n uses slot n modulo SLOTS; if that slot is
+ * empty, the request is the next message.
  *
- * The number of requests so far is the bell. The disk thread waits for it while requests keep
- * coming, because that wakes it sooner than a message. While the thread is in its event loop, only
- * a message wakes it. Then an empty message follows each slot:
+ * The request counter is the futex word. The disk thread waits on it while requests keep coming,
+ * because that wakes it sooner than a message does. While the thread is in its event loop, only a
+ * message can wake it, so an empty message follows each slot. No wakeup is lost:
  *
- *   1. The thread says that it leaves the bell, and then looks at the bell once more.
- *   2. The sender rings the bell, and then looks whether the thread has left.
+ *   1. The thread clears its waiting flag, then checks the counter again.
+ *   2. The sender increments the counter, then checks the flag.
  *
- * Atomic operations have one order, so at least one of the two sees what the other has done.
+ * Atomics are sequentially consistent, so at least one side sees the other's write.
  */
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
 
-/** A storage has two appends with the disk at a time. If the ring is full, a message is sent. */
+/** A storage has up to two appends in flight. If the ring is full, the request is sent as a message. */
 const SLOTS = 8;
-/** A slot has the id of the request, the number of its buffer, and its length. 0 means empty. */
+/** A slot holds the request's ID, buffer number and length. Length 0 means empty. */
 const SLOT_NUMBERS = 3;
-/** Both ends remember the last buffers that came in messages, as many as the gatherer keeps. */
+/** Both ends remember the last buffers sent in messages, as many as the gatherer pools. */
 const BUFFERS = 2;
-/** A larger buffer is not remembered, because that would keep its memory. */
+/** Larger buffers are not remembered, because that would retain their memory. */
 const BUFFER_BYTES_MAX: number = 4 << 20;
 
-/** The places of the counters. They wrap around after 2 ** 32 requests. */
+/** Indexes of the counters, which wrap around after 2 ** 32 requests. */
 const BELL = 0;
 const TAKEN = 1;
 const IS_AT_BELL = 2;
@@ -35,12 +35,12 @@ const COUNTERS = 4;
 /** A message to the disk thread. `null` only wakes it. */
 export type DiskMessage = DiskRequest | null;
 
-/** Makes the memory that the two ends of a channel share. */
+/** Allocates the memory that the two ends of a channel share. */
 export function createChannelMemory(): SharedArrayBuffer {
   return new SharedArrayBuffer(COUNTERS * 4 + SLOTS * SLOT_NUMBERS * 8);
 }
 
-/** The buffers that slots can name. Both ends see the same messages, so their lists are equal. */
+/** The buffers that slots can reference. Both ends see the same messages, so their lists match. */
 class KnownBuffers {
   readonly buffers: ArrayBufferLike[] = [];
   #next = 0;
@@ -54,7 +54,7 @@ class KnownBuffers {
   }
 }
 
-/** The end of a channel in the node's thread. */
+/** The node thread's end of a channel. */
 export class RequestSender {
   readonly #counters: Int32Array;
   readonly #slots: Float64Array;
@@ -74,7 +74,7 @@ export class RequestSender {
     if (Atomics.load(this.#counters, IS_AT_BELL) === 0) this.#sendMessage(null);
   }
 
-  /** Returns false if the request must be a message. */
+  /** Returns false if the request must be sent as a message. */
   #fillSlot(request: DiskRequest): boolean {
     if (request.kind !== "append") return false;
     const { records } = request;
@@ -103,20 +103,20 @@ export class RequestSender {
 
 export interface ReceiverOptions {
   readonly memory: SharedArrayBuffer;
-  /** Takes the next message from the port. It is called only if there is one. */
+  /** Takes the next message from the port. Called only when there is one. */
   readonly nextMessage: () => DiskMessage;
-  /** Gets each request once, in the order in which they were sent. */
+  /** Receives each request once, in the order sent. */
   readonly onRequest: (request: DiskRequest) => void;
 }
 
-/** The end of a channel in the disk thread. */
+/** The disk thread's end of a channel. */
 export class RequestReceiver {
   readonly #counters: Int32Array;
   readonly #slots: Float64Array;
   readonly #options: ReceiverOptions;
   readonly #known = new KnownBuffers();
   #taken = 0;
-  /** The bell when receive() last looked at it. */
+  /** The request counter as last read by receive(). */
   #seen = 0;
 
   constructor(options: ReceiverOptions) {
@@ -125,27 +125,27 @@ export class RequestReceiver {
     this.#options = options;
   }
 
-  /** Takes all requests that have come. From now on, the thread must look at the bell or leave(). */
+  /** Takes all pending requests. From now on, the thread must watch the futex word or call leave(). */
   receive(): void {
     Atomics.store(this.#counters, IS_AT_BELL, 1);
     this.#seen = Atomics.load(this.#counters, BELL);
-    // A message can arrive before its bell has rung. Then `#taken` is ahead by one.
+    // A message can arrive before the counter is incremented, which puts `#taken` ahead by one.
     while (((this.#seen - this.#taken) | 0) > 0) if (!this.#takeSlot()) this.#takeMessage(this.#options.nextMessage());
   }
 
-  /** Takes a message that the event loop has delivered, after the slots that were filled before. */
+  /** Takes a message delivered by the event loop, after any slots that were filled before it. */
   onMessage(message: DiskMessage): void {
     const rung = Atomics.load(this.#counters, BELL);
     while (((rung - this.#taken) | 0) > 0 && this.#takeSlot());
     this.#takeMessage(message);
   }
 
-  /** Blocks until a request comes that receive() has not taken. Returns false if none came. */
+  /** Blocks until there is a request that receive() has not taken. Returns false on timeout. */
   wait(timeoutMs: number): boolean {
     return Atomics.wait(this.#counters, BELL, this.#seen, timeoutMs) !== "timed-out";
   }
 
-  /** Returns true if the thread may go to its event loop, and false if it must receive() again. */
+  /** Returns true if the thread may return to its event loop, or false if it must receive() again. */
   leave(): boolean {
     Atomics.store(this.#counters, IS_AT_BELL, 0);
     return Atomics.load(this.#counters, BELL) === this.#seen;
@@ -180,7 +180,7 @@ function slotOf(request: number): number {
   return (request & (SLOTS - 1)) * SLOT_NUMBERS;
 }
 
-/** A reply as it travels. One that has only gauges is a list of numbers, which is copied faster. */
+/** A reply in transit. One that has only gauges is packed as an array of numbers, which clones faster. */
 export type PackedReply = DiskReply | readonly number[];
 
 export function packReply(reply: DiskReply): PackedReply {

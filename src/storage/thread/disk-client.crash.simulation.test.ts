@@ -1,7 +1,7 @@
 /**
- * Runs a fixed series of calls, and loses the power at every single file operation. After each
- * crash the recovered state must be the state after one of the writes. It has every acknowledged
- * write, no part of a write, and no write that was never made.
+ * Runs a fixed series of calls with a power failure at every single file operation. The recovered
+ * state must be the state as of one of the writes: every acknowledged write, no partial write, and
+ * no write that was never made.
  */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
@@ -29,19 +29,13 @@ interface ModelState {
   readonly vote: Vote;
   readonly base: { readonly index: number; readonly term: number } | undefined;
   readonly image: string | undefined;
-  /**
-   * The entries from index 1 on. If an image has reset the log, these are the entries after that
-   * image.
-   */
+  /** The entries from index 1, or those after the snapshot if one has reset the log. */
   readonly entries: readonly Entry[];
 }
 
 const SEGMENT_BYTES = 4096;
 
-/**
- * The states after each of the writes, in order. `acknowledged` is the last state that was
- * acknowledged.
- */
+/** The state after each write, in order. `acknowledged` is the last acknowledged one. */
 class Model {
   readonly states: ModelState[] = [{ vote: { term: 0, votedFor: undefined }, base: undefined, image: undefined, entries: [] }];
   readonly identities: (string | undefined)[] = [undefined];
@@ -52,10 +46,7 @@ class Model {
     return this.states[this.states.length - 1]!;
   }
 
-  /**
-   * Notes a change that is about to be written. The caller calls the returned function when the
-   * change is acknowledged.
-   */
+  /** Records a change that is about to be written. Call the returned function once it is acknowledged. */
   begin(change: Partial<ModelState>): () => void {
     const at = this.states.push({ ...this.last, ...change }) - 1;
     return () => {
@@ -98,7 +89,7 @@ function imageBytes(bytes: number, salt: number): Uint8Array {
 
 type Reopen = () => Promise<Storage>;
 
-/** Uses everything that a disk can do, with small data. */
+/** Exercises every disk operation, with small data. */
 async function life(model: Model, reopen: Reopen): Promise<void> {
   let storage = await reopen();
   await model.saveIdentity(storage, "identity A");
@@ -143,8 +134,8 @@ async function life(model: Model, reopen: Reopen): Promise<void> {
 }
 
 /**
- * Makes random calls: writes at once that replace each other's entries, images with and without a
- * reset, and restarts.
+ * Makes random calls: concurrent writes that replace each other's entries, snapshots with and
+ * without a reset, and restarts.
  */
 async function drawnLife(model: Model, reopen: Reopen, random: Random): Promise<void> {
   const draw = (below: number): number => random.uint32() % below;
@@ -188,7 +179,7 @@ async function drawnLife(model: Model, reopen: Reopen, random: Random): Promise<
   }
 }
 
-/** Runs the calls until they end or the power is lost. */
+/** Runs the calls until they finish or power fails. */
 async function run(
   fileSystem: SimFileSystem,
   seed: number,
@@ -200,9 +191,9 @@ async function run(
   let before: DirectPort | undefined;
   let openings = 0;
   const reopen = async (): Promise<Storage> => {
-    // If the power was lost while the storage before was closing, the next one must not open.
+    // If power failed while the previous storage was closing, the next one must not open.
     if (before?.crashed === true) throw new SimulatedCrash();
-    // Each opening has its own seed, so that its stores get new names.
+    // Each open has its own seed, so that its stores get new names.
     const { storage, port } = await openSim(fileSystem, { seed: seed + 10_000 * ++openings, segmentBytes: SEGMENT_BYTES });
     before = port;
     void port.whenCrashed.then(() => lost(new SimulatedCrash()));
@@ -216,7 +207,7 @@ async function run(
   return model;
 }
 
-/** Fails unless the recovered state is one of those that the model allows. */
+/** Fails unless the model allows the recovered state. */
 async function checkRecovered(storage: Storage, model: Model): Promise<void> {
   const log = storage.recovered.log;
   const read = log === undefined ? [] : plain(await readAll(storage));
@@ -260,8 +251,8 @@ async function operationsOfLife(): Promise<number> {
   return fileSystem.operations;
 }
 
-describe("a crash at any file operation loses nothing that was acknowledged, and shows nothing that was not written", () => {
-  test("everything is acknowledged and found again in a run without a crash", async () => {
+describe("a crash at any file operation loses nothing acknowledged and exposes nothing unwritten", () => {
+  test("everything is acknowledged and recovered in a run without a crash", async () => {
     const fileSystem = newSim();
     const model = await run(fileSystem, 3);
     fileSystem.crash();
@@ -290,7 +281,7 @@ describe("a crash at any file operation loses nothing that was acknowledged, and
     });
   }
 
-  test("crashes during recovery do no harm, and the log goes on", async () => {
+  test("crashes during recovery are harmless, and the log keeps working", async () => {
     const operations = await operationsOfLife();
     for (let at = 3; at < operations; at += 2) {
       const fileSystem = newSim(7000 + at);
@@ -317,7 +308,7 @@ describe("a crash at any file operation loses nothing that was acknowledged, and
     }
   });
 
-  test("entries that were read after the process died survive a crash", async () => {
+  test("entries read after a process death survive a later power failure", async () => {
     const operations = await operationsOfLife();
     for (let at = 0; at < operations; at += 3) {
       const fileSystem = newSim(9000 + at);
@@ -327,7 +318,7 @@ describe("a crash at any file operation loses nothing that was acknowledged, and
       const first = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
       await checkRecovered(first.storage, model);
       const seen = first.storage.recovered.log === undefined ? undefined : plain(await readAll(first.storage));
-      // A node may already have used what it read after its restart. So a power loss must not
+      // A node may already have acted on what it read after restarting, so a power failure must not
       // remove it.
       fileSystem.crash();
       const second = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
@@ -335,7 +326,7 @@ describe("a crash at any file operation loses nothing that was acknowledged, and
     }
   });
 
-  test("two crashes after each of two hundred random runs", async () => {
+  test("two crashes after each of 200 random runs", async () => {
     for (let seed = 0; seed < 200; seed++) {
       const fileSystem = newSim(seed);
       const drawn = (model: Model, reopen: Reopen): Promise<void> => drawnLife(model, reopen, seededRandom(seed));
@@ -353,7 +344,7 @@ describe("a crash at any file operation loses nothing that was acknowledged, and
   });
 });
 
-/** A disk that reports syncs that it did not make. The checks above must notice this. */
+/** A disk that reports syncs without performing them. The checks above must detect this. */
 class LyingFileSystem extends SimFileSystem {
   lie: "sync" | "directory" = "sync";
 
@@ -369,7 +360,7 @@ class LyingFileSystem extends SimFileSystem {
 
 describe("the crash check detects a disk that", () => {
   for (const lie of ["sync", "directory"] as const) {
-    test(`reports a sync that it did not make: ${lie}`, async () => {
+    test(`reports a sync that it did not perform: ${lie}`, async () => {
       let found = 0;
       const operations = await operationsOfLife();
       for (let at = 20; at < operations && found === 0; at += 5) {

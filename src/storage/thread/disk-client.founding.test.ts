@@ -1,6 +1,6 @@
 /**
- * Tests a log that is founded a second time while it is still empty. After a crash it must have
- * either the old founding or the new one.
+ * Tests bootstrapping a log a second time while it is still empty. After a crash, it must have
+ * either the old bootstrap or the new one.
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -30,7 +30,7 @@ async function begin(fileSystem: SimFileSystem, withImage: boolean): Promise<voi
 
 for (const withImage of [false, true]) {
   const what = withImage ? "a log that begins with a backup" : "a log";
-  test(`${what} can be founded again while it is empty, and then has the new founding`, async () => {
+  test(`${what} can be bootstrapped again while empty, and then has the new bootstrap`, async () => {
     const fileSystem = newSim();
     await begin(fileSystem, withImage);
     const { storage } = await openSim(fileSystem);
@@ -45,7 +45,7 @@ for (const withImage of [false, true]) {
     await assert.rejects(again.storage.found(founding("3")), refused);
   });
 
-  test(`${what} that is founded again has either the old or the new founding after a crash`, async () => {
+  test(`${what} that is bootstrapped again has either the old or the new bootstrap after a crash`, async () => {
     const before = newSim();
     await begin(before, withImage);
     const found = new Set<string | undefined>();
@@ -69,7 +69,7 @@ for (const withImage of [false, true]) {
   });
 }
 
-test("a log with a vote cannot be founded again", async () => {
+test("a log with a vote cannot be bootstrapped again", async () => {
   const fileSystem = newSim();
   await begin(fileSystem, false);
   const { storage } = await openSim(fileSystem);
@@ -77,7 +77,7 @@ test("a log with a vote cannot be founded again", async () => {
   await assert.rejects(storage.found(founding("2")), refused);
 });
 
-test("a log in memory can be founded again only while it has no entry", async () => {
+test("an in-memory log can be bootstrapped again only while it has no entries", async () => {
   const storage = createMemoryStorage();
   await storage.found(founding("1"));
   await storage.found(founding("2"));

@@ -1,7 +1,6 @@
 /**
- * Tests a disk without space. The log must go on in the space that it has reserved, say that the
- * disk is full, and recover when there is space again. It must not lose anything that was
- * acknowledged.
+ * Tests a full disk. The log must continue in its reserved space, report that the disk is full, and
+ * recover once space is freed, without losing anything acknowledged.
  */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
@@ -24,7 +23,7 @@ import {
 
 const SPARE = `${DIRECTORY}/spare`;
 
-/** Makes a founded log with a complete spare file. The disk has space for `freeBytes` more. */
+/** Creates a bootstrapped log with a complete spare file, on a disk with `freeBytes` left. */
 async function logWithSpare(freeBytes?: number): Promise<{ fileSystem: SimFileSystem; storage: Storage; entries: Entry[] }> {
   const fileSystem = newSim();
   const { storage, port } = await openSim(fileSystem);
@@ -37,10 +36,7 @@ async function logWithSpare(freeBytes?: number): Promise<{ fileSystem: SimFileSy
   return { fileSystem, storage, entries };
 }
 
-/**
- * Appends up to `count` entries, one after another. Returns the error of the first entry that is
- * refused, or undefined.
- */
+/** Appends up to `count` entries sequentially. Returns the first rejection, or undefined. */
 async function fill(storage: Storage, entries: Entry[], count: number, payloadBytes = 400): Promise<unknown> {
   for (let i = 0; i < count; i++) {
     const next = entry(entries.length + 1, 1, payloadBytes);
@@ -59,7 +55,7 @@ async function until(holds: () => boolean, step: () => Promise<unknown>): Promis
   assert.ok(holds());
 }
 
-test("the first ENOSPC does not fail the storage: writes go on in the spare, and makeRoom() ends this when there is space", async () => {
+test("the first ENOSPC does not fail the storage: writes continue in the spare until makeRoom() finds space", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
   let changes = 0;
   storage.onFullChange(() => changes++);
@@ -88,7 +84,7 @@ test("the first ENOSPC does not fail the storage: writes go on in the spare, and
   assert.deepEqual(plain(await readAll(again.storage)), plain(entries));
 });
 
-test("a used-up reserve fails the storage with NO_SPACE, and with new space it opens again with every acknowledged entry", async () => {
+test("an exhausted reserve fails the storage with NO_SPACE, and with more space it reopens with every acknowledged entry", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
   const error = await fill(storage, entries, 200);
   assert.ok(EngineError.is(error, "NO_SPACE") && error.details.of === "disk" && error.mayHaveApplied, String(error));
@@ -104,8 +100,8 @@ test("a used-up reserve fails the storage with NO_SPACE, and with new space it o
 });
 
 /**
- * Frees space on a full disk. The log gives some of its space, an image is written and named, and
- * then the log removes its old entries. After that there is space again.
+ * Frees space on a full disk: the log releases part of its space, a snapshot is written and
+ * referenced, and the log then discards its old entries.
  */
 async function freeByNaming(fileSystem: SimFileSystem, storage: Storage, entries: Entry[]): Promise<void> {
   assert.equal(await fill(storage, entries, 2, 60), undefined);
@@ -121,10 +117,7 @@ async function freeByNaming(fileSystem: SimFileSystem, storage: Storage, entries
   assert.ok(fileSystem.paths().includes(SPARE), "a spare is kept again");
 }
 
-/**
- * Makes a log of several segments on a disk that has become full. The log has an incomplete spare
- * file, or none.
- */
+/** Creates a multi-segment log on a disk that has filled up, with an incomplete spare file or none. */
 async function fullLog(hasSpare: boolean): Promise<{ fileSystem: SimFileSystem; storage: Storage; entries: Entry[] }> {
   const fileSystem = newSim();
   const { storage } = await openSim(fileSystem, { segmentBytes: hasSpare ? 1 << 20 : SEGMENT_BYTES });
@@ -142,7 +135,7 @@ async function fullLog(hasSpare: boolean): Promise<{ fileSystem: SimFileSystem; 
 
 for (const hasSpare of [true, false]) {
   const what = hasSpare ? "a spare" : "zeros alone";
-  test(`a log on a full disk with ${what} frees space only once, and drops old entries when an image is named`, async () => {
+  test(`a log on a full disk with ${what} releases space only once, and drops old entries when it references a snapshot`, async () => {
     const { fileSystem, storage, entries } = await fullLog(hasSpare);
     const before = storage.reserveBytes;
     await storage.giveRoom();
@@ -158,7 +151,7 @@ for (const hasSpare of [true, false]) {
     await freeByNaming(other.fileSystem, other.storage, other.entries);
   });
 
-  test(`a crash at any file call while a full disk with ${what} frees space loses no acknowledged entry`, async () => {
+  test(`a crash at any file operation while a full disk with ${what} frees space loses no acknowledged entry`, async () => {
     const whole = await fullLog(hasSpare);
     const began = whole.fileSystem.operations;
     await freeByNaming(whole.fileSystem, whole.storage, whole.entries);
@@ -176,7 +169,7 @@ async function crashAt(
   { fileSystem, storage, entries }: { readonly fileSystem: SimFileSystem; readonly storage: Storage; readonly entries: Entry[] },
 ): Promise<void> {
   fileSystem.crashAfterOperations(at);
-  // After the crash this never settles.
+  // This never settles after the crash.
   void freeByNaming(fileSystem, storage, entries).catch(() => {});
   for (let i = 0; i < 100; i++) await new Promise((resolve) => setImmediate(resolve));
   const acknowledged = plain(entries);
@@ -189,7 +182,7 @@ async function crashAt(
   await again.storage.append({ vote: undefined, entries: [entry(lastIndex + 1, 1)] });
 }
 
-test("a storage on a full disk can be closed and opened again, because recovery writes to the spare", async () => {
+test("a storage on a full disk can be reopened, because recovery writes to the spare", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(0);
   assert.equal(await fill(storage, entries, 3), undefined);
   await storage.close();
@@ -198,14 +191,14 @@ test("a storage on a full disk can be closed and opened again, because recovery 
   const again = await openSim(fileSystem, { background: false });
   assert.ok(again.storage.full || again.storage.reserveBytes > 0);
   assert.deepEqual(plain(await readAll(again.storage)), plain(entries));
-  // The space of the old segment is free now, and the next spare fits into it.
+  // The old segment's space is now free, and the next spare fits in it.
   while (await again.storage.makeRoom());
   assert.equal(await fill(again.storage, entries, 3), undefined);
 });
 
 /**
- * Makes a log with a store, and fills the disk, which has space for `freeBytes` more. So the spare
- * is as large as this space allows. Then writes some small entries, as a node on a full disk does.
+ * Creates a log with a store and fills a disk with `freeBytes` left, so that the spare is as large
+ * as that space allows. Then writes a few small entries, as a node on a full disk does.
  */
 async function filledDisk(freeBytes: number, small: number): Promise<{ fileSystem: SimFileSystem; entries: Entry[] }> {
   const fileSystem = newSim();
@@ -226,7 +219,7 @@ async function filledDisk(freeBytes: number, small: number): Promise<{ fileSyste
 const FILLED_SEGMENT_BYTES = 128 << 10;
 const filledOptions = { segmentBytes: FILLED_SEGMENT_BYTES, background: false };
 
-test("a storage on a full disk can be opened and written to again and again, however large its spare is", async () => {
+test("a storage on a full disk can be reopened and written repeatedly, whatever the size of its spare", async () => {
   const spares = new Set<number>();
   for (let freeBytes = 16 << 10; freeBytes <= 160 << 10; freeBytes += 16 << 10) {
     const { fileSystem, entries } = await filledDisk(freeBytes, (freeBytes >> 14) % 5);
@@ -245,7 +238,7 @@ test("a storage on a full disk can be opened and written to again and again, how
   assert.ok(spares.has(0) && spares.size > 4, [...spares].join());
 });
 
-test("if the power is lost at any file call of an opening on a full disk, the next opening finds every entry", async () => {
+test("after a power failure at any file operation while opening on a full disk, the next open finds every entry", async () => {
   for (const freeBytes of [16 << 10, 96 << 10, 128 << 10]) {
     const { fileSystem, entries } = await filledDisk(freeBytes, 1);
     fileSystem.endProcess();
@@ -272,7 +265,7 @@ test("if the power is lost at any file call of an opening on a full disk, the ne
   }
 });
 
-test("a group whose sync failed with ENOSPC is written again, and only the second copy counts", async () => {
+test("a group whose sync failed with ENOSPC is rewritten, and only the second copy counts", async () => {
   const { fileSystem, storage, entries } = await logWithSpare();
   fileSystem.fail({ operation: "dataSync", errno: "ENOSPC" });
   assert.equal(await fill(storage, entries, 1), undefined);
@@ -285,11 +278,11 @@ test("a group whose sync failed with ENOSPC is written again, and only the secon
   assert.deepEqual(plain(await readAll(again.storage)), plain(entries));
 });
 
-test("an unfinished spare is finished after a restart", async () => {
+test("an incomplete spare is completed after a restart", async () => {
   const fileSystem = newSim();
   const first = await openSim(fileSystem, { segmentBytes: 1 << 20 });
   await first.storage.found(meta());
-  // Writes the zeros after the log's last group, and two of the four slices of the spare.
+  // Write the zeros after the log's last group, and two of the spare's four slices.
   while (!fileSystem.paths().includes(SPARE) || fileSystem.contents(SPARE).byteLength < 512 << 10)
     first.port.server.background(false);
   await first.storage.close();
@@ -300,7 +293,7 @@ test("an unfinished spare is finished after a restart", async () => {
   assert.equal(fileSystem.contents(SPARE).byteLength, 1 << 20);
 });
 
-test("an image that does not fit on the disk is abandoned, its store is removed, and the log is not full", async () => {
+test("a snapshot that does not fit on disk is abandoned, its store is removed, and the log is not full", async () => {
   const { fileSystem, storage, entries } = await logWithSpare(10_000);
   const before = fileSystem.paths();
   await assert.rejects(nameImage(storage, { index: 1, bytes: new Uint8Array(300_000) }), { code: "NO_SPACE" });
@@ -310,8 +303,8 @@ test("an image that does not fit on the disk is abandoned, its store is removed,
 });
 
 /**
- * Appends enough entries for several segments, names an image and discards entries. Notes what was
- * acknowledged, and ends at the first refusal.
+ * Appends several segments' worth of entries, references a snapshot and discards entries. Records
+ * what was acknowledged, and stops at the first rejection.
  */
 async function life(storage: Storage, acknowledged: Entry[]): Promise<void> {
   let failed = await fill(storage, acknowledged, 12, 700);
@@ -328,7 +321,7 @@ async function life(storage: Storage, acknowledged: Entry[]): Promise<void> {
 
 const OPERATIONS: readonly SimOperation[] = ["create", "write", "dataSync", "rename", "syncDirectory"];
 
-describe("a fault at every single file call", () => {
+describe("a fault at every single file operation", () => {
   for (const errno of ["ENOSPC", "EIO"] as const) {
     for (const operation of OPERATIONS) {
       for (const times of [1, Infinity]) {
@@ -359,7 +352,7 @@ describe("a fault at every single file call", () => {
     }
   }
 
-  test("every acknowledged entry is found again, however much space the disk has", async () => {
+  test("every acknowledged entry is recovered, however much space the disk has", async () => {
     for (let free = 0; free <= 40_960; free += 512) {
       const { fileSystem, storage, entries } = await logWithSpare(free);
       await life(storage, entries);

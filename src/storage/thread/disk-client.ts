@@ -1,7 +1,8 @@
 /**
- * The Storage of a node. It sends requests through a DiskPort and matches the answers to them. It
- * gathers appends, and remembers what the log holds. It has no thread, and writes the lent tail
- * through the file system and the clock that it is given. So the simulator runs it unchanged.
+ * A node's Storage, implemented as a client of the disk server. It sends requests through a
+ * DiskPort, matches responses to them, batches appends and tracks the log's contents. It has no
+ * thread, and performs inline appends through an injected file system and clock, so the simulator
+ * runs it unchanged.
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
@@ -26,34 +27,31 @@ export interface OpenStorageOptions {
   readonly port: DiskPort;
   /** Skips recovery, which has failed with CORRUPT. See Storage.setAside(). */
   readonly isCorrupt?: boolean | undefined;
-  /**
-   * When the storage opens, it reads this many bytes of the last entries into memory. Default 64
-   * MiB.
-   */
+  /** Bytes of trailing log entries to load into memory on open. Default 64 MiB. */
   readonly tailBytesMax?: number | undefined;
   /**
-   * The number of appends that may be with the disk at the same time. The disk joins those that
-   * wait. Default 2, so that the disk never has to wait for the next one.
+   * Maximum number of appends in flight. The disk merges those that are queued. Default 2, so that
+   * the disk never idles waiting for the next one.
    */
   readonly appendsInFlightMax?: number;
   /**
-   * While appends are with the disk, new writes are gathered. If they exceed this many bytes,
-   * append() rejects with OVERLOADED. Default 256 MiB.
+   * Limit on the bytes batched while appends are in flight. Beyond it, append() rejects with
+   * OVERLOADED. Default 256 MiB.
    */
   readonly gatheredBytesMax?: number;
-  /** Gives appendAtOnce() its file system and its clock. If this option is missing, that method always returns false. */
+  /** The file system and clock for appendAtOnce(), which always returns false without them. */
   readonly tailHost?: TailHost | undefined;
   readonly onProgress?: ((progress: DiskProgress) => void) | undefined;
 }
 
-/** The greatest length of one write. */
+/** Maximum size of one write. */
 const WRITE_BYTES_MAX = 512 * 1024 * 1024;
 const GATHERED_BYTES_MAX = 256 * 1024 * 1024;
 const TAIL_BYTES_MAX = 64 * 1024 * 1024;
 
 /**
- * Opens the storage behind the port. Rejects with CORRUPT, INCOMPATIBLE, NO_SPACE or DISK_FAILED,
- * and then closes the port.
+ * Opens the storage behind the port. On failure, closes the port and rejects with CORRUPT,
+ * INCOMPATIBLE, NO_SPACE or DISK_FAILED.
  */
 export async function openStorage(options: OpenStorageOptions): Promise<Storage> {
   const storage = new PortStorage(options);
@@ -83,9 +81,9 @@ class PortStorage implements Storage {
   readonly #pending = new Map<number, Pending>();
   readonly #appends = new Map<number, Gathered>();
   readonly #tail: LentTail | undefined;
-  /** appendAtOnce() had no space. The append that follows it asks for some. */
+  /** appendAtOnce() had no space, so the append that follows requests some. */
   #wantsTail = false;
-  /** The syncs that this thread has made. The gauges of the disk do not count them. */
+  /** Syncs performed by this thread, which the disk's gauges do not include. */
   readonly #ownSyncs = { count: 0, ms: 0 };
   syncMs = 0;
   #settleFailed!: (error: EngineError) => void;
@@ -100,8 +98,8 @@ class PortStorage implements Storage {
   #lastIndex = 0;
   #terms = new TermRuns([]);
   /**
-   * The number of requests that drop the log and are not answered yet. Until the answer comes, the
-   * disk still reports the first index of the old log.
+   * Number of log resets in flight. Until a reset completes, the disk still reports the old log's
+   * first index.
    */
   #resets = 0;
   #gauges: DiskGauges = {
@@ -153,20 +151,20 @@ class PortStorage implements Storage {
     this.#terms = new TermRuns(log.terms);
   }
 
-  /** Opens the store that the log names, and compares its header with the log. */
+  /** Opens the store that the log references, and checks its header against the log. */
   async #openStore(file: string, log: NonNullable<RecoveredWire["log"]>): Promise<PortStore & { readonly header: StoreHeader }> {
     const header = readStoreHeader((await this.#request({ kind: "openStore", store: file })) as Uint8Array | undefined);
     if (header === undefined) throw noStoreHeader(file);
     const { lastIncludedIndex: index, lastIncludedTerm: term } = header.meta;
     const termInLog = new TermRuns(log.terms).at(index);
-    // A store that is ahead of the log might hold entries that were never committed. A store that
-    // is older than the log says has lost something that was synced.
+    // A store ahead of the log might hold entries that were never committed. A store older than the
+    // log's base has lost synced data.
     if (index < log.base.lastIncludedIndex || index < log.firstIndex - 1 || index > log.lastIndex || termInLog !== term) {
       const expected = `the state after an entry from ${log.base.lastIncludedIndex} to ${log.lastIndex} of the log`;
       throw corrupt({ path: file, offset: 0, expected, found: `that after entry ${index} of term ${term}` });
     }
-    // A log can be founded again with another configuration, which is then only in the log. A store
-    // that has changed since has its own.
+    // A log can be bootstrapped again with a different configuration, which is then recorded only
+    // in the log. A store that has advanced since has its own.
     const meta = index === log.base.lastIncludedIndex ? log.base : header.meta;
     return Object.assign(this.#portStore(file), { header: { ...header, meta } });
   }
@@ -236,12 +234,12 @@ class PortStorage implements Storage {
   #report(report: TailReport, onAnswer: (tail: LogTail | undefined) => void): void {
     if (this.#ended !== undefined) return;
     const id = this.#nextId++;
-    // The request fails only together with the storage, and `failed` reports that.
+    // The request fails only if the storage does, which `failed` reports.
     this.#pending.set(id, { resolve: (tail) => onAnswer(tail as LogTail | undefined), reject: () => {} });
     this.#port.post({ id, kind: "tail", bytes: report.bytes, failure: report.failure });
   }
 
-  /** Sends any request but a report on the tail. */
+  /** Sends any request other than an inline-append report. */
   #post(request: DiskRequest): void {
     this.#tail?.end();
     this.#port.post(request);
@@ -391,12 +389,12 @@ class PortStorage implements Storage {
     }
   }
 
-  /** Resolves when all writes so far are on disk. */
+  /** Resolves when all writes so far are durable. */
   #settled(): Promise<void> {
     return new Promise((resolve, reject) => {
       const waiter = { resolve, reject };
       if (this.#gatherer.joinLast(waiter)) return;
-      // The append that was sent last is also answered last.
+      // The last append sent is also the last to complete.
       let last: Gathered | undefined;
       for (const gathered of this.#appends.values()) last = gathered;
       if (last === undefined) resolve();
@@ -404,7 +402,7 @@ class PortStorage implements Storage {
     });
   }
 
-  /** Writes the record of the log that says where recovery starts. */
+  /** Writes the log record that says where recovery starts. */
   async #name({
     meta,
     store,
@@ -414,8 +412,8 @@ class PortStorage implements Storage {
     readonly store: string;
     readonly resetLog: boolean;
   }): Promise<void> {
-    // The disk handles the log's requests in order. So earlier appends are written before this
-    // record, and later ones follow the new base.
+    // The disk handles log requests in order, so earlier appends precede this record and later ones
+    // follow the new base.
     while (!this.#gatherer.isEmpty) this.#postAppend();
     const named = this.#request({ kind: "nameStore", meta, store, resetLog });
     if (resetLog) {
@@ -493,7 +491,7 @@ class PortStorage implements Storage {
   }
 
   #fail(error: EngineError): void {
-    // A failure while the storage closes is still reported to those who wait.
+    // A failure during close is still reported to waiters.
     if (this.#ended === undefined || this.#closing !== undefined) {
       this.#ended = error;
       this.#settleFailed(error);
@@ -513,7 +511,7 @@ class PortStorage implements Storage {
   }
 }
 
-/** The methods of the storage that a store needs. */
+/** The storage methods that a store needs. */
 interface StoreOwner {
   request(body: RequestBody): Promise<DiskValue>;
   name(store: PortStore, resetLog: boolean): Promise<void>;
@@ -522,8 +520,8 @@ interface StoreOwner {
 }
 
 /**
- * A store behind a port. The disk answers its requests in order. So a batch is complete when its
- * last part is answered.
+ * A store behind a port. The disk responds in order, so a batch is complete once its last part is
+ * acknowledged.
  */
 class PortStore implements StateStore {
   readonly file: string;
@@ -541,8 +539,7 @@ class PortStore implements StateStore {
     assertInvariant(header === undefined || last, "a header comes with the end of a batch");
     await this.#write(part, last && header === undefined);
     if (header === undefined) return;
-    // The header is the last part of the batch. So the batch and its header take effect together,
-    // or not at all.
+    // The header is the batch's last part, so the two take effect atomically.
     const end = new PartWriter();
     end.put(STORE_HEADER_KEY, encodeJson(header));
     await this.#write(end.take(), true);
@@ -551,7 +548,7 @@ class PortStore implements StateStore {
 
   async #write(part: Uint8Array, last: boolean): Promise<void> {
     const first = !this.#isInBatch;
-    // If a part fails, the whole batch is given up.
+    // A failed part aborts the whole batch.
     this.#isInBatch = false;
     await this.#storage.request({ kind: "writeStore", store: this.file, part, first, last });
     this.#isInBatch = !last;
@@ -582,7 +579,7 @@ class PortStore implements StateStore {
       into = done ?? into;
       reading ??= (await this.#storage.request({ kind: "beginReading", store: file, ...range })) as number;
       const next = ahead ?? page();
-      // The disk reads the next page while the caller handles this one.
+      // Prefetch the next page while the caller handles this one.
       ahead = next.then((found) => (found === undefined ? undefined : page()));
       ahead.catch(() => {}); // The next call reports the error.
       return next;

@@ -1,7 +1,7 @@
 /**
- * The requests of a node to its disk thread, and the answers. They are plain data, so that they can
- * be sent to a thread, or through the simulator. The disk handles requests of the log in order, and
- * before all others.
+ * Requests from a node to its disk thread, and their responses. They are plain data, so that they
+ * can be sent to a thread or through the simulator. The disk handles log requests in order, and
+ * ahead of all others.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Vote } from "../../core/raft/ready.ts";
@@ -20,8 +20,8 @@ export interface OpenRequest {
 }
 
 /**
- * Appends records to the log. The buffer begins with free space for a group's header. The disk
- * reads and writes the buffer until it has answered.
+ * Appends records to the log. The buffer starts with space for a group header. The disk may read
+ * and write the buffer until it responds.
  */
 export interface AppendRequest {
   readonly id: number;
@@ -32,7 +32,7 @@ export interface AppendRequest {
 export type LogRequest =
   | OpenRequest
   | AppendRequest
-  /** Reports what the node's thread has written itself, and asks where it may go on (log/lent-tail.ts). */
+  /** Reports the node's inline appends and requests space for more (log/lent-tail.ts). */
   | ({ readonly id: number; readonly kind: "tail" } & TailReport)
   | { readonly id: number; readonly kind: "found"; readonly meta: SnapshotMeta }
   | {
@@ -49,11 +49,11 @@ export type OtherRequest =
   | { readonly id: number; readonly kind: "saveIdentity"; readonly bytes: Uint8Array }
   | { readonly id: number; readonly kind: "setAside"; readonly name: string; readonly identity: Uint8Array }
   /**
-   * Tries to reserve one more slice of space on a full disk. The answer is 1 if there was space and
-   * the node should try again at once, else 0.
+   * Tries to reserve one more slice of space on a full disk. Responds with 1 if there was space and
+   * the node should repeat the request immediately, otherwise 0.
    */
   | { readonly id: number; readonly kind: "makeRoom" }
-  /** Frees some of the log's reserved space on a full disk, and begins a new segment. */
+  /** Releases some of the log's reserved space on a full disk, and starts a new segment. */
   | { readonly id: number; readonly kind: "giveRoom" }
   | StoreRequest
   | { readonly id: number; readonly kind: "close" };
@@ -74,12 +74,12 @@ export interface RecoveredWire {
     | {
         readonly vote: Vote;
         readonly base: SnapshotMeta;
-        /** The record store that the log names. It is not open yet. */
+        /** The record store that the log references. It is not open yet. */
         readonly store: string | null;
         readonly firstIndex: number;
         readonly lastIndex: number;
         readonly terms: readonly { readonly index: number; readonly term: number }[];
-        /** Encoded entries. Each buffer holds several, one after another. */
+        /** Encoded entries, several concatenated in each buffer. */
         readonly configurationEntries: readonly Uint8Array[];
         readonly tail: readonly Uint8Array[];
       }
@@ -87,9 +87,8 @@ export interface RecoveredWire {
 }
 
 /**
- * The answer to a request. It is RecoveredWire for open, a Uint8Array for read, openStore and
- * readStore, a number for makeRoom and beginReading, the store's name for createStore, and a LogTail
- * for tail.
+ * The result of a request: RecoveredWire for open; a Uint8Array for read, openStore and readStore;
+ * a number for makeRoom and beginReading; the store's name for createStore; and a LogTail for tail.
  */
 export type DiskValue = RecoveredWire | LogTail | Uint8Array | number | string | undefined;
 
@@ -99,28 +98,19 @@ export interface DiskGauges {
   readonly oldLogBytes: number;
   readonly diskBytes: number;
   readonly syncMs: number;
-  /**
-   * The number of syncs of the log and of batches for the store since the disk was opened, and the
-   * time that they took.
-   */
+  /** Counts and total durations of log syncs and store batches since the disk was opened. */
   readonly times: { readonly syncs: number; readonly syncMs: number; readonly commits: number; readonly commitMs: number };
-  /**
-   * It is true if the disk has no space but what the log has reserved. `reserveBytes` of that are
-   * left.
-   */
+  /** Whether the disk is full apart from the log's reserved space, of which `reserveBytes` remain. */
   readonly full: boolean;
   readonly reserveBytes: number;
 }
 
 export interface DiskReply {
-  /**
-   * The id of the request. It is 0 if there was no request: for progress, for a disk that became
-   * full, and if the thread has ended.
-   */
+  /** The request's ID, or 0 for unsolicited replies: progress, a disk that became full, or thread exit. */
   readonly id: number;
   readonly value?: DiskValue;
   readonly error?: WireError;
-  /** It is true if the error ends the storage. After that no request succeeds. */
+  /** Whether the error is fatal to the storage, so that no later request succeeds. */
   readonly fatal?: boolean;
   readonly gauges?: DiskGauges;
   readonly progress?: DiskProgress;
@@ -128,29 +118,26 @@ export interface DiskReply {
   readonly discarded?: readonly DiscardedTail[];
 }
 
-/** Says how much of the data recovery has read. */
+/** How much data recovery has read. */
 export interface DiskProgress {
   readonly bytes: number;
   readonly bytesMax: number;
 }
 
-/** Connects a storage with its disk server, in whichever thread that runs. */
+/** Connects a storage to its disk server, in whichever thread that runs. */
 export interface DiskPort {
   post(request: DiskRequest): void;
   /**
-   * Called once, before the first post(). Replies come one at a time, and never during a call of
-   * post().
+   * Called once, before the first post(). Replies are delivered one at a time, and never
+   * synchronously from post().
    */
   onReply(callback: (reply: DiskReply) => void): void;
   /**
-   * Ends the server's thread, if there is one, and unlocks the directory. It settles even if the
-   * server hangs or has failed.
+   * Stops the server's thread, if any, and unlocks the directory. Settles even if the server hangs
+   * or has failed.
    */
   close(): Promise<void>;
-  /**
-   * ref() lets the disk keep the process alive while it is idle. This is the default. unref() ends
-   * that.
-   */
+  /** ref(), the default, lets an idle disk keep the process alive. unref() undoes that. */
   ref?(): void;
   unref?(): void;
 }

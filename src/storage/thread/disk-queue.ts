@@ -1,11 +1,10 @@
 /**
- * Decides what a disk server does next. Requests of the log come first, in their order, and waiting
- * appends are written as one group. Then come the other requests, one at a time. An idle server
- * does small pieces of work for which nobody waits. The order is the same in the disk thread and in
- * the caller's thread.
+ * The disk server's scheduler. Log requests come first, in order, with queued appends written as
+ * one group. Other requests follow one at a time, and an idle server performs slices of background
+ * work. The order is the same in the disk thread and in the caller's thread.
  *
- * The queue needs no limit of its own. The callers wait for their answers, and appends are gathered
- * before they are sent.
+ * The queue needs no limit of its own, because callers wait for their responses and appends are
+ * batched before they are sent.
  */
 import {
   isLogRequest,
@@ -17,12 +16,9 @@ import {
 } from "./disk-protocol.ts";
 import type { DiskServer } from "./disk-server.ts";
 
-/**
- * How often an idle disk calls runIdle(). This also notices files that were deleted while the node
- * runs.
- */
+/** How often an idle disk calls runIdle(), which also detects files deleted while the node is running. */
 export const LOOK_MS = 1_000;
-/** Waiting appends are joined up to this many bytes of records. */
+/** Queued appends are merged up to this many bytes of records. */
 const JOINED_BYTES_MAX = 4 * 1024 * 1024;
 
 export class DiskQueue {
@@ -31,26 +27,18 @@ export class DiskQueue {
   #log: LogRequest[] = [];
   #others: OtherRequest[] = [];
   #isWaiting = false;
-  /**
-   * It is true if background work has changed the size of the files, and this was not reported
-   * yet.
-   */
+  /** Whether background work has changed the file sizes since they were last reported. */
   #isSizeNews = false;
   readonly #onSettled: () => void;
 
-  /**
-   * `onSettled` is called after a request that took longer was answered. Then the queue can go on.
-   */
+  /** `onSettled` is called when an asynchronous request completes and the queue can continue. */
   constructor(server: DiskServer, answer: (reply: DiskReply) => void, onSettled: () => void = () => {}) {
     this.#server = server;
     this.#answer = answer;
     this.#onSettled = onSettled;
   }
 
-  /**
-   * Tells whether the server works on a request that it will answer later. Requests of the log go
-   * on in the meantime.
-   */
+  /** Whether an asynchronous request is in flight. Log requests continue in the meantime. */
   get isWaiting(): boolean {
     return this.#isWaiting;
   }
@@ -65,8 +53,8 @@ export class DiskQueue {
   }
 
   /**
-   * Handles the appends that wait, or one other request. After a request of the log it also does a
-   * piece of background work, if that is urgent. Returns false if there was nothing to do.
+   * Handles the queued appends or one other request. After a log request, also performs a slice of
+   * urgent background work. Returns false if there was nothing to do.
    */
   runOne(): boolean {
     const first = this.#log[0];
@@ -98,17 +86,14 @@ export class DiskQueue {
     });
   }
 
-  /** Does a small piece of background work. Returns true if there may be more. */
+  /** Performs one slice of background work and returns whether more may remain. */
   runIdle(): boolean {
     const more = this.#background(false);
     this.#isSizeNews ||= more;
     return more;
   }
 
-  /**
-   * Reports the new size of the files, if background work has changed it. It is called when that
-   * work is done.
-   */
+  /** Reports the new file sizes if background work has changed them. Called when that work is done. */
   tellSize(): void {
     if (this.#isSizeNews && this.#server.failure === undefined) this.#answer({ id: 0, gauges: this.#server.gauges });
     this.#isSizeNews = false;

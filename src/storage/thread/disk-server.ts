@@ -1,7 +1,7 @@
 /**
- * Handles the requests of a member to its disk. It makes the file calls for a request and returns
- * the reply. It knows nothing of threads, queues or time: disk-queue.ts decides what runs when, and
- * the simulator runs the same code. After a fatal error, every request is answered with that error.
+ * Handles a member's disk requests: performs the file I/O and returns the reply. It is unaware of
+ * threads, queues and time. disk-queue.ts does the scheduling, and the simulator runs the same
+ * code. After a fatal error, every request fails with that error.
  */
 import { decodeEntry } from "../../core/raft/entry.ts";
 import { EngineError, invalidArgument, toWire, type WireError } from "../../errors.ts";
@@ -26,24 +26,19 @@ import { diskError, isNoSpace, type DiscardedTail } from "../storage-failure.ts"
 import { DiskStores } from "../records/disk-stores.ts";
 import type { RecordStore } from "../records/record-store.ts";
 
-/** An opening reports its progress after this many bytes. Each report wakes the node's thread. */
+/** Bytes between progress reports during open. Each report wakes the node's thread. */
 const REPORT_BYTES = 4 << 20;
 
 export interface DiskServerOptions {
-  /**
-   * Makes the numbers in segments and the names of files. They are not secret, but a caller must
-   * not be able to predict them.
-   */
+  /** Generates segment nonces and file names. They are not secret, but must be unpredictable to callers. */
   readonly random: Random;
-  /** The length of the log's segments. Default 64 MiB, at least 4 KiB. */
+  /** Size of log segments. Default 64 MiB, minimum 4 KiB. */
   readonly segmentBytes?: number | undefined;
-  /**
-   * Returns monotonic milliseconds, to measure how long syncs take. Without it, all times are 0.
-   */
+  /** Returns monotonic milliseconds, for measuring sync latency. If absent, all durations are 0. */
   now?(): number;
-  /** Opens a user's own record store in a directory. Default: the store of this package. */
+  /** Opens a custom record store in a directory. Default: the built-in store. */
   readonly openStore?: ((path: string) => Promise<RecordStore>) | undefined;
-  /** Is called while the directory is opened, at most once for each slice of the log. */
+  /** Called while the directory is being opened, at most once per slice of the log. */
   onProgress?(progress: DiskProgress): void;
 }
 
@@ -67,13 +62,13 @@ export class DiskServer {
   #spareBytes = 0;
   #identityBytes = 0;
   #opened = false;
-  /** The directory holds corrupt files, which must stay as they are until they are set aside. */
+  /** The directory holds corrupt files, which must not be modified until they are set aside. */
   #isCorrupt = false;
   readonly #discarded: DiscardedTail[] = [];
   /** The progress that was last reported. */
   #reported = 0;
   #closed = false;
-  /** The error that ended this server, if there was one. */
+  /** The fatal error, if there was one. */
   failure: WireError | undefined;
 
   constructor(fileSystem: FileSystem, directory: string, options: DiskServerOptions) {
@@ -94,8 +89,8 @@ export class DiskServer {
   }
 
   /**
-   * Handles one request. The result is a promise only if a user's own record store needs time. It
-   * never rejects, and only one such request may run at a time.
+   * Handles one request. Returns a promise only for asynchronous custom record stores. That promise
+   * never rejects, and only one such request may be in flight.
    */
   handle(request: DiskRequest): DiskReply | Promise<DiskReply> {
     const { id } = request;
@@ -119,9 +114,7 @@ export class DiskServer {
     }
   }
 
-  /**
-   * Writes several appends as one group with one sync. All of them succeed, or all of them fail.
-   */
+  /** Group commit: writes several appends as one group with one sync. They succeed or fail together. */
   handleAppends(requests: readonly AppendRequest[]): DiskReply[] {
     if (this.failure !== undefined) return requests.map(({ id }) => ({ id, error: this.failure!, fatal: true }));
     try {
@@ -134,9 +127,9 @@ export class DiskServer {
   }
 
   /**
-   * Does a small piece of work for which nobody waits. Returns true if there may be more. It is
-   * called when no request waits. With `onlyUrgent` it is also called between requests, when they
-   * never stop. This work makes later writes faster, and finds out early that the disk is full.
+   * Performs one slice of background work and returns whether more may remain. Called when no
+   * request is queued and, with `onlyUrgent`, between requests under sustained load. This work
+   * speeds up later writes and detects a full disk early.
    */
   background(onlyUrgent: boolean): boolean {
     if (this.failure !== undefined || this.#log === undefined || this.#closed) return false;
@@ -213,9 +206,8 @@ export class DiskServer {
   }
 
   /**
-   * Opens the store that the log names. This may write the end of the store again. If the disk is
-   * full, the log frees some of its reserved space for that, and reserves the rest again
-   * afterwards.
+   * Opens the store that the log references, which may rewrite the store's tail. On a full disk,
+   * the log releases some of its reserved space for this and reserves what is left again afterward.
    */
   #openStore(request: DiskRequest & { readonly kind: "openStore" }): DiskValue | Promise<DiskValue> {
     const opened = (value: DiskValue): DiskValue => {
@@ -283,12 +275,12 @@ export class DiskServer {
     return this.#log;
   }
 
-  /** Tells whether the disk has no space, and the log uses what it has reserved. */
+  /** Whether the disk is full and the log is using its reserved space. */
   get full(): boolean {
     return this.#log?.full === true;
   }
 
-  /** Writes a part of a batch to the store, and measures the time. */
+  /** Writes one part of a batch to the store, and times it. */
   #commit(request: DiskRequest & { readonly kind: "writeStore" }): DiskValue | Promise<DiskValue> {
     const began = this.#logOptions.now();
     const value = this.#answer(request);
@@ -328,14 +320,13 @@ export class DiskServer {
   #refuse(id: number, error: unknown, request?: DiskRequest): DiskReply {
     if (FileError.is(error)) {
       const wire = toWire(diskError(error, this.gauges.diskBytes));
-      // If a batch for a store does not fit on the disk, only the batch is given up. The log goes
-      // on.
+      // If a store batch does not fit on the disk, only the batch is aborted and the log continues.
       if (isNoSpace(error) && request !== undefined && this.#mayBeGivenUp(request, error))
         return { id, error: wire, gauges: this.gauges };
       this.failure ??= wire;
       return { id, error: this.failure, fatal: true };
     }
-    // Other errors are simulated crashes or bugs. They are not reported to the caller.
+    // Other errors are simulated crashes or bugs, and are not reported to the caller.
     if (!EngineError.is(error)) throw error;
     const wire = toWire(error);
     if (error.code === "INVALID_ARGUMENT") return { id, error: wire, gauges: this.gauges };
@@ -344,8 +335,8 @@ export class DiskServer {
   }
 
   /**
-   * Returns true if only the request fails, and not the storage. A failed sync always ends the
-   * storage, except for a store that the log does not name. Nothing depends on such a store, and
+   * Returns whether the error fails only the request rather than the storage. A failed sync is
+   * always fatal, except for a store that the log does not reference: nothing depends on it, and
    * its writer abandons it.
    */
   #mayBeGivenUp(request: DiskRequest, { operation }: FileError): boolean {
@@ -371,11 +362,11 @@ export class DiskServer {
       try {
         close();
       } catch (error) {
-        // Everything that was acknowledged is synced already. So an error here does no harm.
+        // Everything acknowledged is already synced, so an error here is harmless.
         if (!FileError.is(error)) throw error;
       }
     }
-    return (closing as void | Promise<void>)?.catch(() => {}); // An error here does no harm either.
+    return (closing as void | Promise<void>)?.catch(() => {}); // An error here is harmless too.
   }
 
   #report(bytes: number, bytesMax: number): void {
@@ -386,8 +377,8 @@ export class DiskServer {
 }
 
 /**
- * Returns the last entries in several buffers. If a few entries are kept in memory later, only
- * their buffers stay.
+ * Returns the trailing entries in several buffers, so that retaining a few entries later pins only
+ * their buffers.
  */
 function readTail(log: SegmentLog, from: number): Uint8Array[] {
   const { lastIndex } = log.state;

@@ -1,4 +1,4 @@
-/** Opens a member's storage on real files. The directory is locked and the log recovered. */
+/** Opens a member's storage on real files: locks the directory and recovers the log. */
 import type { FileSystem } from "../../host/file-system.ts";
 import type { DiskProgress } from "./disk-protocol.ts";
 import { openDiskThread, openInlineDisk } from "./disk-thread.ts";
@@ -10,33 +10,27 @@ import { createNodeClock } from "../../host/node-clock.ts";
 
 export interface DiskStorageOptions {
   readonly directory: string;
-  /**
-   * Leaves out every sync, if it is true. Then acknowledged writes may be lost when the machine
-   * stops.
-   */
+  /** Skips all syncs. Acknowledged writes may then be lost if the machine goes down. */
   readonly unsafeNoFsync: boolean;
   /**
-   * How long to wait for another process that has the directory, in milliseconds. After that
-   * opening rejects with IN_USE. Default 0.
+   * How long to wait for another process to release the directory before rejecting with IN_USE, in
+   * milliseconds. Default 0.
    */
   readonly waitForDirMs?: number | undefined;
   /**
-   * With "worker" a thread of its own makes the file calls, except those of appendAtOnce(). With
-   * "inline" the caller's thread makes them all, so that each sync blocks it.
+   * With "worker", a dedicated thread performs all file I/O except that of appendAtOnce(). With
+   * "inline", the caller's thread performs all of it and blocks on each sync.
    */
   readonly thread: "worker" | "inline";
-  /** The place of the disk thread's module. Bundled programs need it. */
+  /** Location of the disk thread's module. Required for bundled applications. */
   readonly workerUrl?: URL | string | undefined;
-  /** The length of the log's segments. Default 64 MiB. */
+  /** Size of log segments. Default 64 MiB. */
   readonly segmentBytes?: number | undefined;
-  /** A user's own record store. Default: the store of this package. */
+  /** A custom record store. Default: the built-in store. */
   readonly store?: (ModuleRef & { readonly module: string }) | undefined;
   /** The file system to use. Only for "inline". */
   readonly fileSystem?: FileSystem | undefined;
-  /**
-   * When the storage opens, it reads this many bytes of the last entries into memory. Default 64
-   * MiB.
-   */
+  /** Bytes of trailing log entries to load into memory on open. Default 64 MiB. */
   readonly tailBytesMax?: number | undefined;
   /** Skips recovery, which has failed with CORRUPT. See Storage.setAside(). */
   readonly isCorrupt?: boolean | undefined;
@@ -44,8 +38,8 @@ export interface DiskStorageOptions {
 }
 
 /**
- * Rejects with IN_USE, CORRUPT, INCOMPATIBLE, NO_SPACE, DISK_FAILED or INVALID_ARGUMENT. Then
- * nothing stays open or locked.
+ * Rejects with IN_USE, CORRUPT, INCOMPATIBLE, NO_SPACE, DISK_FAILED or INVALID_ARGUMENT, leaving
+ * nothing open or locked.
  */
 export async function openDiskStorage(options: DiskStorageOptions): Promise<Storage> {
   const port = options.thread === "worker" ? await openDiskThread(options) : await openInlineDisk(options);

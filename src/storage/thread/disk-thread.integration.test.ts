@@ -19,7 +19,7 @@ for (const thread of ["worker", "inline"] as const) {
     segmentBytes: 128 * 1024,
   });
 
-  test(`everything is found again after closing and opening, ${thread}`, async () => {
+  test(`everything is recovered after closing and reopening, ${thread}`, async () => {
     const directory = newDirectory();
     const storage = await openDiskStorage(options(directory));
     assert.deepEqual(storage.recovered, { identity: undefined, log: undefined });
@@ -46,7 +46,7 @@ for (const thread of ["worker", "inline"] as const) {
     await reopened.close();
   });
 
-  test(`a directory in use is refused, and its holder goes on, ${thread}`, async () => {
+  test(`a directory in use is rejected without disturbing its holder, ${thread}`, async () => {
     const directory = newDirectory();
     const storage = await openDiskStorage(options(directory));
     for (const other of ["worker", "inline"] as const) {
@@ -58,7 +58,7 @@ for (const thread of ["worker", "inline"] as const) {
     await storage.close();
   });
 
-  test(`opening rejects if a file is corrupt, and releases the lock, ${thread}`, async () => {
+  test(`opening rejects and releases the lock if a file is corrupt, ${thread}`, async () => {
     const directory = newDirectory();
     const storage = await openDiskStorage(options(directory));
     await storage.close();
@@ -70,13 +70,13 @@ for (const thread of ["worker", "inline"] as const) {
     await (await openDiskStorage(options(directory))).close();
   });
 
-  test(`a directory that cannot be made gives DISK_FAILED, ${thread}`, async () => {
+  test(`a directory that cannot be created fails with DISK_FAILED, ${thread}`, async () => {
     writeFileSync(`${root}/file-${thread}`, "");
     await assert.rejects(openDiskStorage(options(`${root}/file-${thread}/data`)), { code: "DISK_FAILED" });
   });
 }
 
-test("if the disk thread ends by itself, the storage fails, and close() still resolves", async () => {
+test("if the disk thread exits unexpectedly, the storage fails and close() still resolves", async () => {
   const ending = new URL(
     `data:text/javascript,${encodeURIComponent(`
       import { parentPort } from "node:worker_threads";
@@ -92,7 +92,7 @@ test("if the disk thread ends by itself, the storage fails, and close() still re
   await storage.close();
 });
 
-test("a disk thread that cannot start gives DISK_FAILED", async () => {
+test("a disk thread that cannot start fails with DISK_FAILED", async () => {
   const broken = new URL("data:text/javascript,throw new Error('broken')");
   await assert.rejects(
     openDiskStorage({ directory: newDirectory(), unsafeNoFsync: false, thread: "worker", workerUrl: broken }),

@@ -1,6 +1,6 @@
 /**
- * Starts a member's disk server. It runs in a thread of its own, or in the caller's thread, for
- * tests and bundles. The directory is locked first, and unlocked at the end.
+ * Starts a member's disk server in a dedicated thread or, for tests and bundles, in the caller's
+ * thread. The directory is locked first and unlocked last.
  */
 import { Worker } from "node:worker_threads";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
@@ -16,22 +16,17 @@ import type { DiskWorkerData, DiskWorkerGreeting } from "./disk-worker.ts";
 import { checkThreadFile, diskThreadFile } from "../../thread-files.ts";
 import { VERSION } from "../../version.ts";
 
-/**
- * How long close() waits for the thread, which may be stuck in a system call. After that it is left
- * behind.
- */
+/** How long close() waits for the thread, which may be stuck in a system call, before abandoning it. */
 const CLOSE_MS_MAX = 5000;
-/**
- * When the disk in the caller's thread was idle for this long, it does work for which nobody waits.
- */
+/** Idle time after which a disk in the caller's thread starts background work. */
 const INLINE_IDLE_MS = 5;
 
-/** The thread keeps few objects alive, so a small young generation does. V8 would let it grow to 48 MB. */
+/** The thread has few live objects, so a small young generation suffices. V8 would let it grow to 48 MB. */
 const YOUNG_MB_MAX = 3;
 
 /**
- * Starts the disk thread and locks the directory. Makes the directory if there is none. Rejects
- * with IN_USE, NO_SPACE, DISK_FAILED or INVALID_ARGUMENT.
+ * Starts the disk thread and locks the directory, creating it if needed. Rejects with IN_USE,
+ * NO_SPACE, DISK_FAILED or INVALID_ARGUMENT.
  */
 export async function openDiskThread(
   options: DiskOptions & { readonly workerUrl?: URL | string | undefined },
@@ -41,7 +36,7 @@ export async function openDiskThread(
   checkThreadFile(file);
   const memory = createChannelMemory();
   const workerData: DiskWorkerData = { version: VERSION, directory, unsafeNoFsync, waitForDirMs, segmentBytes, memory, store };
-  // The thread gets neither the application's loaders and agents nor its environment.
+  // The thread inherits neither the application's loaders and agents nor its environment.
   const worker = new Worker(file, {
     workerData,
     execArgv: [],
@@ -115,7 +110,7 @@ class ThreadPort implements DiskPort {
   }
 
   async #close(): Promise<void> {
-    // A storage that failed has not sent this request yet. A second one does no harm.
+    // A failed storage has not sent this request yet, and a duplicate is harmless.
     this.post({ id: 0, kind: "close" });
     let timer: NodeJS.Timeout | undefined;
     const late = new Promise<"late">((resolve) => {
@@ -129,7 +124,7 @@ class ThreadPort implements DiskPort {
   }
 }
 
-/** Returns the buffers that are handed over to the thread instead of copied. */
+/** Returns the buffers to transfer to the thread instead of copying. */
 function handedOver(request: DiskMessage): ArrayBuffer[] {
   return request?.kind === "readStore" && request.into !== undefined ? [request.into.buffer as ArrayBuffer] : [];
 }
@@ -141,8 +136,8 @@ function threadEnded(directory: string, cause: Error | undefined): EngineError<"
 }
 
 /**
- * Starts the disk server in the caller's thread. Each sync blocks that thread. Rejects with the
- * same errors as openDiskThread(). `isLocked` says that the caller has locked the directory itself.
+ * Starts the disk server in the caller's thread, which blocks on each sync. Rejects with the same
+ * errors as openDiskThread(). `isLocked` means that the caller has already locked the directory.
  */
 export async function openInlineDisk(
   options: DiskOptions & { readonly fileSystem?: FileSystem | undefined; readonly isLocked?: boolean | undefined },
@@ -198,8 +193,7 @@ class InlinePort implements DiskPort {
 
   #schedule(): void {
     clearTimeout(this.#idle);
-    // Each piece of work gets its own turn of the event loop, so that the application can run in
-    // between.
+    // Run one piece of work per event-loop iteration, so that the application can run in between.
     if (this.#scheduled) return;
     this.#scheduled = true;
     setImmediate(() => {
@@ -219,10 +213,7 @@ class InlinePort implements DiskPort {
     }, afterMs).unref();
   }
 
-  /**
-   * Runs the disk's code. If it throws because of a bug, the storage fails, but the application
-   * goes on.
-   */
+  /** Runs disk code. If a bug makes it throw, the storage fails but the application keeps running. */
   #attempt(run: () => boolean): boolean {
     try {
       return run();

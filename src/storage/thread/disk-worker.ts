@@ -1,12 +1,11 @@
 /**
- * The disk thread. It runs a disk server on the real file system: it answers the requests that have
- * come, and then waits for more. Its file calls are synchronous. So they never wait behind the
- * application's calls in libuv's thread pool, and a slow disk blocks only this thread. The thread
- * also holds the lock of the data directory.
+ * The disk thread: runs a disk server on the real file system, and holds the data directory's lock.
+ * Its file I/O is synchronous, so it never queues behind the application's work in libuv's thread
+ * pool, and a slow disk blocks only this thread.
  *
- * While requests keep coming, the thread waits for the bell of its channel (disk-channel.ts). After
- * a short time without requests, it returns to its event loop. There it can answer other processes
- * that find the directory locked.
+ * While requests keep coming, the thread waits on its channel's futex word (disk-channel.ts). After
+ * a short idle period it returns to its event loop, where it can respond to other processes that
+ * find the directory locked.
  */
 import { parentPort, receiveMessageOnPort, workerData, type Transferable } from "node:worker_threads";
 import { EngineError, assertInvariant, toWire, type WireError } from "../../errors.ts";
@@ -20,32 +19,32 @@ import { checkThreadVersion } from "../../thread-files.ts";
 export interface DiskWorkerData extends DiskOptions {
   /** The version of the package that starts the thread. */
   readonly version: string;
-  /** The memory of the channel on which requests come. */
+  /** Shared memory of the request channel. */
   readonly memory: SharedArrayBuffer;
 }
 
-/** The first message of the thread. It says whether the directory could be locked. */
+/** The thread's first message, which reports whether the directory could be locked. */
 export type DiskWorkerGreeting = { readonly kind: "ready" } | { readonly kind: "refused"; readonly error: WireError };
 
-/** How long the thread waits for the bell before it returns to its event loop. */
+/** How long the thread waits on the futex word before it returns to its event loop. */
 const BELL_WAIT_MS = 20;
-/** The event loop gets a turn at least this often. */
+/** The thread yields to its event loop at least this often. */
 const BUSY_MS_MAX = 100;
 /**
- * How long the disk waits for a free file descriptor. To the node this looks like a slow disk. A
- * leader hands over, and calls wait until their timeout. Everything goes on when a descriptor is
- * free.
+ * How long the disk waits for a free file descriptor. To the node this looks like a slow disk: a
+ * leader transfers leadership, and calls wait until they time out. Everything resumes once a
+ * descriptor is free.
  */
 const PATIENCE_MS = 60_000;
-/** After this time without requests, the thread does work for which nobody waits. */
+/** Idle time after which the thread starts background work. */
 const IDLE_MS = 2;
 /**
- * If there was no such work and only appends have come since, the thread looks for it again after
- * this time. Otherwise each write of a quiet node would wake the thread twice.
+ * Delay before checking for background work again, if there was none and only appends have arrived
+ * since. Otherwise each write on a quiet node would wake the thread twice.
  */
 const IDLE_AGAIN_MS = 50;
 
-// If this rejects, the thread ends with that error.
+// If this rejects, the thread exits with that error.
 if (parentPort !== null) void serve(parentPort, workerData as DiskWorkerData);
 
 async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData): Promise<void> {
@@ -85,7 +84,8 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
       if (queue.runOne()) {
         idle = false;
       } else if (queue.isWaiting) {
-        // A user's own store needs the event loop to go on. The next message wakes this loop again.
+        // A custom store needs the event loop to make progress. The next message wakes this loop
+        // again.
         if (requests.leave()) return;
       } else if (closed) {
         lock.release();
@@ -115,7 +115,7 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
   port.postMessage({ kind: "ready" } satisfies DiskWorkerGreeting);
 }
 
-/** Returns the buffers that a reply hands over instead of copying them. */
+/** Returns the buffers that a reply transfers instead of copying. */
 function transferable(value: DiskValue): Transferable[] {
   if (value instanceof Uint8Array) return [whole(value)];
   if (typeof value === "object" && value !== null && "log" in value && value.log !== undefined) return value.log.tail.map(whole);
@@ -124,7 +124,7 @@ function transferable(value: DiskValue): Transferable[] {
 
 function whole(bytes: Uint8Array): ArrayBuffer {
   const { buffer } = bytes;
-  // The buffer may be longer than the page. Its whole memory is used again for a later page.
+  // The buffer may be larger than the page. All of it is reused for a later page.
   assertInvariant(buffer instanceof ArrayBuffer && bytes.byteOffset === 0, "an answer has a buffer of its own");
   return buffer;
 }

@@ -1,4 +1,4 @@
-/** Makes the disk server of a directory on real files, for the disk thread and for the caller's. */
+/** Creates a directory's disk server on real files, in either the disk thread or the caller's. */
 import { FileError, type FileSystem } from "../../host/file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import { lockDataDirectory, type DataDirectoryLock } from "../data-directory-lock.ts";
@@ -10,24 +10,18 @@ import { createDiskServer, type DiskServer } from "./disk-server.ts";
 
 export interface DiskOptions {
   readonly directory: string;
-  /**
-   * Leaves out every sync, if it is true. Then acknowledged writes may be lost when the machine
-   * stops.
-   */
+  /** Skips all syncs. Acknowledged writes may then be lost if the machine goes down. */
   readonly unsafeNoFsync: boolean;
-  /** How long to wait for another process that has the directory, in milliseconds. Default 0. */
+  /** How long to wait for another process to release the directory, in milliseconds. Default 0. */
   readonly waitForDirMs?: number | undefined;
   readonly segmentBytes?: number | undefined;
-  /**
-   * A user's own record store. It is loaded in the thread that makes the file calls. Default: the
-   * store of this package.
-   */
+  /** A custom record store, loaded in the thread that performs the file I/O. Default: the built-in store. */
   readonly store?: (ModuleRef & { readonly module: string }) | undefined;
 }
 
 /**
- * Locks the directory, and makes it if there is none. Rejects with IN_USE, NO_SPACE, DISK_FAILED or
- * INVALID_ARGUMENT. `isLocked` says that the caller has locked the directory itself.
+ * Locks the directory, creating it if needed. Rejects with IN_USE, NO_SPACE, DISK_FAILED or
+ * INVALID_ARGUMENT. `isLocked` means that the caller has already locked the directory.
  */
 export async function openDiskServer(
   options: DiskOptions & { readonly isLocked?: boolean | undefined },

@@ -1,6 +1,6 @@
 /**
- * Looks at every member after every event, and tells the invariants what has changed. So an
- * invariant costs nothing while nothing happens that concerns it.
+ * Inspects every member after every event and notifies the invariants of what changed, so an
+ * invariant costs nothing until something relevant happens.
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
@@ -35,10 +35,10 @@ import { StateMachineSafety } from "../invariants/state-machine-safety.ts";
 import type { StorageOnlooker } from "../simulated/observed-storage.ts";
 import type { SimMachine } from "../simulated/sim-process.ts";
 
-/** The member of one machine, over all its restarts. */
+/** The member on one machine, across restarts. */
 class ObservedMember implements MemberView {
   readonly name: string;
-  /** It is empty until a node that joins has an identity. */
+  /** Empty until a joining node has an identity. */
   id: MemberId;
   readonly #machine: SimMachine;
   boot = 0;
@@ -92,17 +92,15 @@ export class ClusterObserver {
   readonly #invariants: readonly Invariant[];
   readonly #replicasEqual: ReplicasEqual;
   readonly history: HistoryKept;
-  /** The ids of all clusters whose founding was on a disk. */
+  /** The IDs of all clusters whose bootstrap reached a disk. */
   readonly clusters: Set<string> = new Set();
-  /**
-   * Called when a member's disk holds an identity, or the beginning of a log, for the first time.
-   */
+  /** Called the first time that a member's disk holds an identity, or the start of a log. */
   onBeginning: ((name: string, what: "identity" | "log") => void) | undefined;
-  /** Called with the id that a member's disk has. */
+  /** Called with the ID on a member's disk. */
   onMember: ((name: string, id: MemberId) => void) | undefined;
   /**
-   * Keeps the error of the first broken invariant. It is not thrown into the tested code, which
-   * would take it for an error of its own.
+   * The first invariant violation. It is not thrown into the code under test, which would treat it
+   * as its own error.
    */
   #failure: Error | undefined;
 
@@ -110,7 +108,7 @@ export class ClusterObserver {
     const committed = new CommittedEntries();
     this.history = new HistoryKept(() => this.model.now());
     this.#replicasEqual = new ReplicasEqual(this.model);
-    // The invariant that adds committed entries must come after all that ask for them.
+    // The invariant that records committed entries must come after all that read them.
     this.#invariants = [
       new ElectionSafety(),
       new ElectedByQuorum(),
@@ -134,10 +132,7 @@ export class ClusterObserver {
     ];
   }
 
-  /**
-   * Begins to observe a new process of the machine: its inside, and everything that it does to its
-   * storage.
-   */
+  /** Starts observing a new process on the machine: its internal state and all of its storage operations. */
   open(
     machine: SimMachine,
     id: MemberId,
@@ -204,12 +199,12 @@ export class ClusterObserver {
     this.#check((invariant) => invariant.onIdentity?.(member, identity));
   }
 
-  /** Tells whether this many members have the founding configuration as the base of their log. */
+  /** Returns whether this many members have the bootstrap configuration as their log's base. */
   isFounded(count: number): boolean {
     return [...this.#members.values()].filter((member) => member.log.isFounded).length >= count;
   }
 
-  /** Notes that the machine's disk is gone. What its member has promised no longer counts. */
+  /** Records that the machine's disk was wiped, which voids its member's promises. */
   wiped(name: string): void {
     const member = this.#members.get(name);
     if (member === undefined) return;
@@ -218,7 +213,7 @@ export class ClusterObserver {
     member.log = new MemberLog();
   }
 
-  /** Notes that the machine's process has ended. */
+  /** Records that the machine's process has exited. */
   closed(name: string): void {
     const member = this.#members.get(name);
     if (member !== undefined) member.look = undefined;
@@ -227,8 +222,8 @@ export class ClusterObserver {
   onFrame(name: string, to: MemberId, frame: Uint8Array): void {
     const type = frame[0] ?? 0;
     const member = this.#members.get(name);
-    // Only votes and acknowledgements are looked at. Other messages promise nothing, and appends
-    // are long.
+    // Inspect only votes and acknowledgments. Other messages promise nothing, and appends are
+    // large.
     if (member === undefined || type === 0 || type > MESSAGE_TYPE_MAX || type === APPEND_ENTRIES_TYPE) return;
     const message = decodeRaftMessage(frame, { from: member.id, to });
     if (message === undefined) return;
@@ -243,7 +238,7 @@ export class ClusterObserver {
     }
   }
 
-  /** Runs after each event. Throws what an invariant has found. */
+  /** Runs after each event. Throws if an invariant was violated. */
   look(): void {
     for (const member of this.#members.values()) {
       if (member.look === undefined) continue;
@@ -278,7 +273,7 @@ export class ClusterObserver {
 
   #roleChanged(member: ObservedMember, raft: RaftView): void {
     const before = member.role === undefined ? undefined : { role: member.role, term: member.term };
-    // A new process begins at what its disk tells it.
+    // A new process starts from what is on its disk.
     if (before === undefined) member.commitIndex = 0;
     this.#check((invariant) => invariant.onRole?.(member, raft, before));
     member.role = raft.role;
@@ -301,5 +296,5 @@ export class ClusterObserver {
   }
 }
 
-/** The number in transport/message-codec.ts. A test compares the two. */
+/** Duplicates the number in transport/message-codec.ts. A test checks that they match. */
 export const APPEND_ENTRIES_TYPE = 3;

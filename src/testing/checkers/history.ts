@@ -1,12 +1,11 @@
 /**
- * The two histories of a simulation. One has the calls and answers of the clients, with their
- * virtual times. The other has every change of the data, from the members' own event logs. The
- * checkers compare the two.
+ * The two histories of a simulation, which the checkers compare: the clients' calls and responses
+ * with their virtual times, and every data change according to the members' own event logs.
  */
 import type { Txn } from "../../client/transaction.ts";
 import type { RangeValues, RangeWish, TxnAnswer } from "./txn-model.ts";
 
-/** The change of one key, as the members have recorded it. */
+/** A change to one key, as recorded by the members. */
 export interface DataEvent {
   readonly kind: "put" | "delete";
   readonly key: string;
@@ -29,10 +28,7 @@ export interface ReadValue {
   readonly version: number;
 }
 
-/**
- * Holds what a client has asked for, and the answer if one came. Every value that is written is
- * unique in a simulation.
- */
+/** A client's request, and its response if one arrived. Every written value is unique within a simulation. */
 export type OperationBody =
   | {
       readonly kind: "put";
@@ -56,7 +52,7 @@ export type OperationBody =
       readonly kind: "get";
       readonly keys: readonly string[];
       values?: readonly ReadValue[];
-      /** The past revision that was asked for. */
+      /** The requested historical revision. */
       readonly at?: number;
     }
   | { readonly kind: "range"; readonly prefix: string; readonly limit: number; values?: readonly ReadValue[]; count?: number }
@@ -69,52 +65,50 @@ export type OperationBody =
       readonly at?: number;
       found?: Partial<RangeValues>;
     }
-  /** All its keys have the prefix. The values that it puts in place of others are unique. */
+  /** All of its keys have the prefix. The replacement values that it puts are unique. */
   | { readonly kind: "txn"; readonly prefix: string; readonly txn: Txn; readonly puts: readonly string[]; answer?: TxnAnswer }
   /**
-   * Each try has the value that it wanted to put, and the revision of the key that it had seen.
-   * Only the last one may have been put.
+   * Each attempt records the value to put and the key revision that it observed. Only the last
+   * attempt may have been applied.
    */
   | { readonly kind: "update"; readonly key: string; readonly tries: { readonly value: string; readonly modRevision: number }[] }
-  /** Each increment has an amount of its own, by which its change is recognized. */
+  /** Each increment has a unique amount, which identifies its change. */
   | { readonly kind: "increment"; readonly key: string; readonly by: number; counter?: number }
   | { readonly kind: "compact"; readonly revision: number };
 
 export interface Operation {
-  /** The name of the client, for people. */
+  /** The client's display name. */
   readonly client: string;
-  /** The member that responded, and the number of its start: NAME#BOOT. */
+  /** The member that responded, and its boot number: NAME#BOOT. */
   readonly node: string;
   readonly call: number;
   readonly body: OperationBody;
   readonly consistency: "linearizable" | "lease" | "eventual";
   /**
-   * "ok" means that it was answered. "refused" means that an error has promised that nothing was
-   * changed. "unknown" means that there was no answer, or one that leaves it open.
+   * "ok": the call succeeded. "refused": an error guaranteed that nothing changed. "unknown": there
+   * was no response, or an indeterminate one.
    */
   outcome: "ok" | "refused" | "unknown";
-  /** When the answer came. Infinity without one. */
+  /** When the response arrived, or Infinity if it never did. */
   end: number;
-  /** The revision of the answer, or of the change. Undefined if the answer does not tell it. */
+  /** The revision of the response or the change. Undefined if the response does not include it. */
   revision: number | undefined;
-  /** Only for reads: the answer must not be older than this revision. */
+  /** Reads only: the result must not be older than this revision. */
   readonly minRevision?: number;
-  /**
-   * Only for eventual reads: how old the answer may be, including the difference between clocks.
-   */
+  /** Eventual reads only: the maximum staleness, including clock skew. */
   readonly staleMsMax?: number;
-  /** The code of the error that came instead of an answer. */
+  /** The error code, if the call failed. */
   error?: string;
-  /** The revision in the error of a refused read of the past: where history begins or ends. */
+  /** The revision reported by a rejected historical read: where history starts or ends. */
   told?: { readonly code: "COMPACTED" | "FUTURE_REVISION"; readonly revision: number };
 }
 
-/** Tells whether an operation can change data. */
+/** Returns whether an operation can change data. */
 export function isWrite(body: OperationBody): boolean {
   return body.kind !== "get" && body.kind !== "range" && body.kind !== "query";
 }
 
-/** Returns the values that the operation may have put. Each of them is unique. */
+/** Returns the unique values that the operation may have put. */
 export function valuesOf(body: OperationBody): readonly string[] {
   switch (body.kind) {
     case "put":
@@ -129,7 +123,7 @@ export function valuesOf(body: OperationBody): readonly string[] {
   }
 }
 
-/** A check has found that a history is wrong. */
+/** Thrown when a check finds a history invalid. */
 export class CheckFailure extends Error {
   constructor(check: string, finding: string) {
     super(`${check}: ${finding}`);
@@ -138,29 +132,26 @@ export class CheckFailure extends Error {
 }
 
 /**
- * The model knows what was true at each revision. It is a simple record of all changes, and
- * answers are compared with it.
+ * The reference model against which responses are checked: a plain record of all changes, which
+ * gives the state at every revision.
  */
 export class DataModel {
   readonly #keys = new Map<string, KeyVersion[]>();
   readonly #changes = new Map<number, DataChange>();
-  /**
-   * The first revision of every value that was ever put. A put that keeps its value repeats it
-   * later.
-   */
+  /** The first revision at which each value was put. A put that keeps its value repeats it later. */
   readonly #putAt = new Map<string, number>();
-  /** When a member was first seen to have applied each revision. */
+  /** When any member was first seen to have applied each revision. */
   readonly #appliedAt: number[] = [0, 0];
-  /** When a snapshot replaced the whole state of a member, by the member's name. */
+  /** When a snapshot replaced a member's whole state, by member name. */
   readonly #replacedAt = new Map<string, number[]>();
-  /** The last revision. 1 for an empty store. */
+  /** The latest revision, or 1 for an empty store. */
   revision = 1;
   /** Returns the virtual time. */
   now: () => number = () => 0;
-  /** Called with each change after it was added. */
+  /** Called with each change after it is added. */
   onChange: ((change: DataChange) => void) | undefined;
 
-  /** Adds a change. They must come in the order of their revisions, without a gap. */
+  /** Adds a change. Changes must arrive in revision order, without gaps. */
   apply(change: DataChange): void {
     if (change.revision !== this.revision + 1) {
       throw new CheckFailure("data", `revision ${change.revision} follows ${this.revision}`);
@@ -194,21 +185,21 @@ export class DataModel {
   }
 
   /**
-   * Returns when a member was first seen to have applied the revision. No client can have heard of
-   * it before.
+   * Returns when any member was first seen to have applied the revision. No client can have
+   * observed it earlier.
    */
   appliedAt(revision: number): number {
     return this.#appliedAt[revision] ?? Number.POSITIVE_INFINITY;
   }
 
-  /** A snapshot has replaced the whole state of this member, and the history before it. */
+  /** Records that a snapshot replaced this member's whole state and prior history. */
   stateReplaced(member: string): void {
     const times = this.#replacedAt.get(member) ?? [];
     this.#replacedAt.set(member, times);
     times.push(this.now());
   }
 
-  /** Tells whether a snapshot replaced the member's state in this span of time. */
+  /** Returns whether a snapshot replaced the member's state during this interval. */
   wasReplaced(member: string, from: number, to: number): boolean {
     return this.#replacedAt.get(member)?.some((time) => time >= from && time <= to) === true;
   }
@@ -225,9 +216,7 @@ export class DataModel {
     return version === undefined || version.value === undefined ? missing(key) : { key, ...version };
   }
 
-  /**
-   * Returns the first revision from `from` on at which `accept` is true for the key, or undefined.
-   */
+  /** Returns the first revision at or after `from` at which `accept` is true for the key, or undefined. */
   firstWhere(key: string, from: number, accept: (value: ReadValue) => boolean): number | undefined {
     const versions = this.#keys.get(key) ?? [];
     for (let at = lastAt(versions, from); at < versions.length; at++) {
@@ -240,7 +229,7 @@ export class DataModel {
 
   /**
    * Returns the live keys with the prefix as of a revision, in order. Keys are ASCII here, so this
-   * is also the order of their bytes.
+   * is also byte order.
    */
   range(prefix: string, revision: number): readonly ReadValue[] {
     return [...this.#keys.keys()]
@@ -255,7 +244,7 @@ function missing(key: string): ReadValue {
   return { key, value: undefined, modRevision: 0, createRevision: 0, version: 0 };
 }
 
-/** Returns the place of the version that was valid at `revision`, or -1. */
+/** Returns the position of the version that was current at `revision`, or -1. */
 function lastAt(versions: readonly KeyVersion[], revision: number): number {
   let low = 0;
   let high = versions.length;

@@ -1,11 +1,10 @@
 /**
- * Checks linearizability a second time, without revisions. For each key, it searches for an order
- * of the operations in which every answer is right, and in which every operation takes effect
- * between its call and its answer. The algorithm is by Wing and Gong, and remembers the states that
- * it has seen, as Lowe proposed. It uses only values, so it does not depend on how revisions are
- * made.
+ * A second linearizability check that ignores revisions. For each key, it searches for an order of
+ * operations in which every result is correct and every operation takes effect between its call and
+ * its response. This is the Wing and Gong algorithm with Lowe's memoization of visited states. It
+ * uses only values, so it is independent of how revisions are assigned.
  *
- * The search gives up after `stepsMax` steps. That is neither a success nor a failure.
+ * The search is abandoned as inconclusive after `stepsMax` steps.
  */
 import { CheckFailure, isWrite, type Operation } from "./history.ts";
 
@@ -13,21 +12,21 @@ interface KeyOperation {
   readonly operation: Operation;
   readonly call: number;
   /**
-   * Infinity if the outcome is unknown. Then the operation may take effect at any time, or never.
+   * Infinity if the outcome is unknown, in which case the operation may take effect at any time, or
+   * never.
    */
   readonly end: number;
   readonly isOptional: boolean;
   /**
-   * Returns the value after the operation, given the value before it. Returns false if the
-   * operation's answer is impossible with that value.
+   * Maps the value before the operation to the value after it. Returns false if the operation's
+   * result is impossible for that value.
    */
   readonly step: (value: string | undefined) => string | undefined | false;
 }
 
 /**
- * Checks each key. Throws CheckFailure if the operations of a key have no valid order. Returns
- * false if the search was given up for some key. `skip` says which keys are left out, for example
- * those that expire.
+ * Checks each key, and throws CheckFailure if its operations have no valid order. Returns false if
+ * the search was inconclusive for some key. `skip` excludes keys, such as those that expire.
  */
 export function checkKeys(
   operations: readonly Operation[],
@@ -82,20 +81,20 @@ function stepsOf(operation: Operation): readonly (readonly [key: string, step: K
     case "get":
       if (body.at !== undefined) return [];
       return body.keys.map((key, at) => [key, (value) => (body.values?.[at]?.value === value ? value : false)] as const);
-    // The check by revision covers transactions and reads of the past.
+    // The revision-based check covers transactions and historical reads.
     default:
       return [];
   }
 }
 
-/** Returns true if there is a valid order, and undefined if the search was given up. */
+/** Returns whether there is a valid order, or undefined if the search was abandoned. */
 function findOrder(list: readonly KeyOperation[], stepsMax: number): boolean | undefined {
   const operations = [...list].sort((one, other) => one.call - other.call);
   const taken = new Uint8Array(operations.length);
   const seen = new Set<string>();
   let required = operations.filter((item) => !item.isOptional).length;
   let value: string | undefined;
-  // All operations before `first` are in the order already. Some later ones can be too.
+  // All operations before `first` are already linearized. Some later ones may be too.
   let first = 0;
   const path: { readonly at: number; readonly value: string | undefined; readonly first: number }[] = [];
   let from = 0;
@@ -104,8 +103,8 @@ function findOrder(list: readonly KeyOperation[], stepsMax: number): boolean | u
     if (steps > stepsMax) return undefined;
     let next = -1;
     let nextValue: string | undefined;
-    // An operation can come next only if it was called before the earliest answer of all operations
-    // that are not in the order yet.
+    // An operation can come next only if it was called before the earliest response among the
+    // operations not yet linearized.
     let deadline = Number.POSITIVE_INFINITY;
     for (let at = first; at < operations.length; at++) {
       const item = operations[at] as KeyOperation;

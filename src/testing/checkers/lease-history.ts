@@ -1,16 +1,13 @@
 /**
- * Records what the holders of leases do in a simulation, and checks it. The checks run when the
- * first member applies a change:
+ * Records and checks what lease holders do in a simulation. The checks run when the first member
+ * applies a change:
  *
- *   - A lease never expires early. Its time to live counts from the call of the last renewal that
- *     was answered.
- *   - When the members end a lease, its holder does not rely on it any more.
- *   - All keys of a lease are deleted at one revision. A lease is revoked only if somebody has
- *     asked for it.
+ *   - A lease never expires early. Its TTL counts from the call of the last acknowledged renewal.
+ *   - By the time the members end a lease, its holder no longer relies on it.
+ *   - All keys of a lease are deleted at one revision. A lease is revoked only on request.
  *
- * Some plans have only faults whose delay is known. Then a lease that nobody renews must also end
- * in time, and a lease that is kept alive must not end. Each key begins with the label of its
- * lease, and labels are unique.
+ * Some plans have only faults with a bounded delay. Then an unrenewed lease must also expire on
+ * time, and a kept-alive lease must not expire. Each key starts with its lease's unique label.
  */
 import type { Lease } from "../../client/lease.ts";
 import { CheckFailure, type DataChange, type DataModel } from "./history.ts";
@@ -23,26 +20,26 @@ export interface LeaseRecord {
   readonly ttlMs: number;
   readonly isKept: boolean;
   readonly process: SimProcess;
-  /** The times at which the grant was called and answered. */
+  /** When the grant was called and when it returned. */
   readonly calledAt: number;
   answeredAt: number | undefined;
   held: Lease | undefined;
-  /** The call times of renewals by hand that have succeeded. */
+  /** Call times of successful manual renewals. */
   readonly renewals: number[];
-  /** It is true if a renewal got no answer. Then it is not known how long the lease lives. */
+  /** Whether a renewal got no response, which leaves the lease's lifetime unknown. */
   isRenewedPerhaps: boolean;
   revokeCalledAt: number | undefined;
-  /** The time at which the first put of one of its keys was answered. */
+  /** When the first put of one of its keys was acknowledged. */
   attachedAt: number | undefined;
   isAbandoned: boolean;
   endedAt: number | undefined;
 }
 
-/** The promises about leases that a plan of faults leaves intact, in addition to safety. */
+/** The lease guarantees, beyond safety, that a fault plan leaves intact. */
 export interface LeasePromises {
-  /** The most time that a lease without renewals may live beyond its time to live. */
+  /** How long an unrenewed lease may outlive its TTL. */
   readonly lateMsMax: number | undefined;
-  /** If this is true, a lease that is kept alive must not end. */
+  /** Whether a kept-alive lease must never expire. */
   readonly keptLive: boolean;
 }
 
@@ -53,7 +50,7 @@ export class LeaseHistory {
   readonly records: LeaseRecord[] = [];
   readonly #byLabel = new Map<string, LeaseRecord>();
   readonly #model: DataModel;
-  /** The greatest difference between the rates of any two clocks, as a share. */
+  /** The maximum relative difference between the rates of any two clocks. */
   readonly #drift: number;
   readonly #promises: LeasePromises;
 
@@ -111,7 +108,7 @@ export class LeaseHistory {
     }
   }
 
-  /** Runs at the end of the simulation, when all answers have come. */
+  /** Runs at the end of the simulation, when all responses have arrived. */
   finish(now: number): void {
     for (const record of this.records) {
       this.#checkNotEarly(record);

@@ -55,7 +55,7 @@ const rejectedByKey = (operations: readonly Operation[]): void => {
   assert.throws(() => checkKeys(operations, { skip: () => false, stepsMax: 10_000 }), CheckFailure);
 };
 
-test("a history in which all answers follow the revisions is accepted", () => {
+test("a history whose responses are all consistent with the revisions is accepted", () => {
   const data = model([
     ["a", "1"],
     ["b", "2"],
@@ -78,7 +78,7 @@ test("a history in which all answers follow the revisions is accepted", () => {
   );
 });
 
-test("a read that misses a write acknowledged before it is rejected", () => {
+test("a read that misses a previously acknowledged write is rejected", () => {
   const data = model([
     ["a", "1"],
     ["a", "2"],
@@ -88,7 +88,7 @@ test("a read that misses a write acknowledged before it is rejected", () => {
   rejectedByKey(history);
 });
 
-test("two reads that see first a new value and then an old one are rejected, even if the write is still open", () => {
+test("reading a new value and then an old one is rejected, even if the write is still in flight", () => {
   const data = model([
     ["a", "1"],
     ["a", "2"],
@@ -103,7 +103,7 @@ test("two reads that see first a new value and then an old one are rejected, eve
   rejectedByKey(history);
 });
 
-test("a read of several keys that mixes two revisions is rejected", () => {
+test("a multi-key read that mixes two revisions is rejected", () => {
   const data = model([
     ["a", "1"],
     ["b", "2"],
@@ -121,7 +121,7 @@ test("a read of several keys that mixes two revisions is rejected", () => {
   );
 });
 
-test("an acknowledged write that is missing, or has the revision of another write, is rejected", () => {
+test("an acknowledged write that is missing or has another write's revision is rejected", () => {
   const data = model([["a", "1"]]);
   rejectedByRevision([put(0, 1, "a", "1", { revision: 2 }), put(2, 3, "a", "2", { revision: 3 })], data, /does not exist/);
   rejectedByRevision(
@@ -131,13 +131,13 @@ test("an acknowledged write that is missing, or has the revision of another writ
   );
 });
 
-test("a write that happened although it was refused, or that nobody asked for, is rejected", () => {
+test("a write that was applied despite being rejected, or was never requested, is rejected", () => {
   const data = model([["a", "1"]]);
   rejectedByRevision([put(0, 1, "a", "1", { outcome: "refused" })], data, /a refused write is there/);
   rejectedByRevision([], data, /nobody asked for/);
 });
 
-test("a write with an unknown outcome may have happened, even much later, or not at all", () => {
+test("a write with an unknown outcome may take effect much later or never", () => {
   const data = model([
     ["a", "2"],
     ["a", "1"],
@@ -152,7 +152,7 @@ test("a write with an unknown outcome may have happened, even much later, or not
   both(history, data);
 });
 
-test("a write that was applied twice is rejected", () => {
+test("a write applied twice is rejected", () => {
   const data = model([
     ["a", "1"],
     ["a", "2"],
@@ -161,7 +161,7 @@ test("a write that was applied twice is rejected", () => {
   rejectedByRevision([put(0, 9, "a", "1", { revision: 2 }), put(0, 9, "a", "2", { revision: 3 })], data, /a second time/);
 });
 
-test("the answer of compareAndSwap must fit the value before it", () => {
+test("the result of compareAndSwap must be consistent with the previous value", () => {
   const data = model([
     ["a", "1"],
     ["a", "2"],
@@ -176,7 +176,7 @@ test("the answer of compareAndSwap must fit the value before it", () => {
   rejectedByRevision([first, swap(2, 3, "a", "1", "3", false), put(4, 5, "a", "2", { revision: 3 })], data, /older/);
 });
 
-test("an eventual read may be old, but not older than an earlier answer of its node, and its value must have existed", () => {
+test("an eventual read may be stale, but not older than its node's earlier responses, and its value must have existed", () => {
   const data = model([
     ["a", "1"],
     ["a", "2"],
@@ -188,7 +188,7 @@ test("an eventual read may be old, but not older than an earlier answer of its n
   rejectedByRevision([...writes, get(4, 5, [never], { consistency: "eventual" })], data, /never existed/);
 });
 
-test("an expiry is accepted only for a key that was put with a time to live", () => {
+test("an expiry is accepted only for a key that was put with a TTL", () => {
   const data = new DataModel();
   data.apply({ revision: 2, events: [{ kind: "put", key: "a", value: "1", cause: undefined }] });
   data.apply({ revision: 3, events: [{ kind: "delete", key: "a", value: "", cause: "expiry" }] });
@@ -234,7 +234,7 @@ const dataOf = (...changes: readonly DataChange[]): DataModel => {
   return made;
 };
 
-test("a transaction must do exactly once what the model does at its revision, whether its answer came or not", () => {
+test("a transaction must do what the model does at its revision exactly once, whether or not its response arrived", () => {
   const first = put(0, 1, "a", "1", { revision: 2 });
   const known = transfer(2, ["2", "3"], { revision: 3 });
   const unknown = transfer(2, ["2", "3"], { outcome: "unknown" });
@@ -247,7 +247,7 @@ test("a transaction must do exactly once what the model does at its revision, wh
   const twice = dataOf(puts(2, { a: "1" }), puts(3, { a: "2", b: "3" }), puts(4, { a: "2", b: "3" }));
   rejectedByRevision([first, unknown], twice, /second time/);
   rejectedByRevision([first, transfer(2, ["2", "3"], { outcome: "refused" })], whole, /refused write is there/);
-  // The comparison of this transaction fails with these data.
+  // This transaction's comparison fails on this data.
   rejectedByRevision(
     [transfer(0, ["2", "3"], { outcome: "unknown" })],
     dataOf(puts(2, { a: "2", b: "3" })),
@@ -255,7 +255,7 @@ test("a transaction must do exactly once what the model does at its revision, wh
   );
 });
 
-test("an update may replace only the value that its last try has seen", () => {
+test("an update may replace only the value that its last attempt saw", () => {
   const update = (...tries: readonly { readonly value: string; readonly modRevision: number }[]): Operation =>
     operation(2, 3, { kind: "update", key: "a", tries: [...tries] }, { revision: 3 });
   const first = put(0, 1, "a", "1", { revision: 2 });
@@ -276,7 +276,7 @@ const query = (call: number, value: ReadValue, parts: Partial<Operation>, at?: n
   ...parts,
 });
 
-test("a read of the past must have the old data, and may be refused only if they are not there", () => {
+test("a historical read must return the old data, and may be rejected only if that data is gone", () => {
   const history = dataOf(puts(2, { a: "1" }), puts(3, { a: "2" }));
   const writes = [put(0, 1, "a", "1", { revision: 2 }), put(2, 3, "a", "2", { revision: 3 })];
   checkLinearizability([...writes, query(4, history.at("a", 2), {}, 2)], history);
@@ -291,7 +291,7 @@ test("a read of the past must have the old data, and may be refused only if they
   rejectedByRevision([...writes, refused("FUTURE_REVISION", 3, 2)], history, /older/);
 });
 
-test("a scan of the present may end with COMPACTED only if a snapshot replaced its member's state meanwhile", () => {
+test("a scan at the current revision may end with COMPACTED only if a snapshot replaced its member's state meanwhile", () => {
   let now = 0;
   const history = dataOf(puts(2, { a: "1" }), puts(3, { a: "2" }));
   history.now = () => now;
@@ -316,7 +316,7 @@ test("a scan of the present may end with COMPACTED only if a snapshot replaced i
   checkLinearizability([...writes, scan], history);
 });
 
-test("an eventual answer must keep its limit on staleness and its minimum revision, and may not be ahead of all members", () => {
+test("an eventual read must respect its staleness limit and minimum revision, and cannot be ahead of all members", () => {
   const history = dataOf(puts(2, { a: "1" }), puts(3, { a: "2" }));
   const node = "n2#1";
   const writes = [put(0, 1, "a", "1", { revision: 2, node }), put(2, 3, "a", "2", { revision: 3, node })];
@@ -331,7 +331,7 @@ test("an eventual answer must keep its limit on staleness and its minimum revisi
   rejectedByRevision([query(10, history.at("a", 2), { revision: 2 })], late, /before anybody had applied it/);
 });
 
-test("the check of single keys gives up if the search is too long, and returns false", () => {
+test("the per-key check aborts and returns false if the search is too long", () => {
   const data = model([["a", "1"]]);
   const many = Array.from({ length: 30 }, (_, at) => put(0, 1, "a", `u${at}`, { outcome: "unknown" }));
   const history = [...many, get(2, 3, [data.at("a", 1)]), swap(4, 5, "a", undefined, "x", true), get(6, 7, [data.at("a", 2)])];

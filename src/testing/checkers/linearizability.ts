@@ -1,20 +1,19 @@
 /**
- * Checks whether a history of calls is linearizable. Most answers have a revision, and the
- * revisions already give the order for which other checkers must search. So this check is fast, and
- * it covers ranges, many keys and leases too.
+ * Checks that a history of calls is linearizable. Most responses carry a revision, which supplies
+ * the order that other checkers have to search for. This check is therefore fast, and also covers
+ * ranges, multiple keys and leases.
  *
- *   - Order: if A was answered before B was called, A's revision is not above B's. If B has changed
- *     something, A's revision is below B's. If an answer has no revision, it gets the first
- *     revision that fits.
- *   - Eventual reads may be old. But a member never goes back behind its own earlier responses, not
- *     even across restarts. If a read limits the staleness, its answer has everything that was acknowledged that long before.
- *   - No answer has a revision that no member had applied by then.
- *   - Content: each answer is the same as the model's answer at its revision, or at the past
- *     revision that was asked for. The answer and the changes of a transaction are those of the
- *     simple model in txn-model.ts.
+ *   - Order: if A returned before B was called, A's revision is at most B's, and strictly lower if
+ *     B changed something. A response without a revision is assigned the first revision that fits.
+ *   - Eventual reads may be stale, but a member never regresses behind its own earlier responses,
+ *     even across restarts. A read with bounded staleness reflects everything acknowledged at least
+ *     that long before.
+ *   - No response has a revision that no member had applied by then.
+ *   - Content: each response matches the model at its revision, or at the requested historical
+ *     revision. A transaction's response and changes match the reference model in txn-model.ts.
  *   - Writes: each acknowledged write is exactly the change at its revision. Each change is an
- *     expiry, or a write that a client had asked for, and it happens only once. If the outcome of a
- *     write is unknown, its unique value shows whether it has happened.
+ *     expiry or a write that a client requested, and is applied only once. If a write's outcome is
+ *     unknown, its unique value reveals whether it was applied.
  */
 import {
   CheckFailure,
@@ -32,7 +31,7 @@ import { dataAt, hasChanged, rangeOf, runTxn } from "./txn-model.ts";
 
 const CHECK = "linearizability";
 
-/** Throws CheckFailure with the operations that are wrong. */
+/** Throws CheckFailure with the offending operations. */
 export function checkLinearizability(operations: readonly Operation[], model: DataModel): void {
   const claimed = new Map<number, Operation>();
   for (const operation of operations) {
@@ -58,11 +57,11 @@ function checkRefused(operation: Operation, model: DataModel): void {
 }
 
 /**
- * Checks a call that was refused because a revision is compacted or does not exist yet. The
- * revision that was asked for must really be outside of the range that the error gives.
+ * Checks a call that was rejected because a revision is compacted or in the future. The requested
+ * revision must really be outside the range that the error reports.
  *
- * A scan that asks for no revision keeps the history that it reads. It may end with COMPACTED only
- * if its member took over a snapshot meanwhile, because then that history is gone.
+ * A scan without an explicit revision pins the history that it reads. It may fail with COMPACTED
+ * only if its member installed a snapshot in the meantime, which discards that history.
  */
 function checkTold(operation: Operation, model: DataModel): void {
   const { told, body } = operation;
@@ -70,7 +69,7 @@ function checkTold(operation: Operation, model: DataModel): void {
   const asked = pastOf(body);
   if (told.revision > model.revision)
     fail(`the error names a revision that does not exist (the last is ${model.revision})`, operation);
-  // The first revision of history can still be read. But a second compaction to it is refused.
+  // The first revision of history is still readable, but compacting to it again is rejected.
   const isSo = asked.some((revision) =>
     told.code === "FUTURE_REVISION"
       ? revision > told.revision
@@ -89,10 +88,7 @@ function checkTold(operation: Operation, model: DataModel): void {
     fail(`the error names revision ${told.revision} before anybody had applied it`, operation);
 }
 
-/**
- * Checks that no revision is read after its compaction was acknowledged. Eventual reads are not
- * checked.
- */
+/** Checks that no revision is read after its compaction was acknowledged. Eventual reads are exempt. */
 function checkCompacted(operations: readonly Operation[]): void {
   const compactions = operations.filter(({ body, outcome }) => body.kind === "compact" && outcome === "ok");
   const revisionOf = ({ body }: Operation): number => (body.kind === "compact" ? body.revision : 0);
@@ -106,7 +102,7 @@ function checkCompacted(operations: readonly Operation[]): void {
   }
 }
 
-/** Returns the past revisions that an operation asks for. */
+/** Returns the historical revisions that an operation requests. */
 function pastOf(body: OperationBody): readonly number[] {
   switch (body.kind) {
     case "get":
@@ -208,8 +204,8 @@ function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number
 }
 
 /**
- * Compares the answer and the changes of a transaction with those of the model. If the transaction
- * has changed something, the model begins with the data of the revision before.
+ * Compares a transaction's response and changes with the model's. If the transaction changed
+ * something, the model starts from the previous revision.
  */
 function checkTxn(
   operation: Operation,
@@ -291,7 +287,7 @@ function claimRevision(operation: Operation, revision: number, claimed: Map<numb
   claimed.set(revision, operation);
 }
 
-/** Returns true if two answers are the same. An undefined property counts as missing. */
+/** Returns whether two responses are equal, treating undefined properties as missing. */
 function isSame(one: unknown, other: unknown): boolean {
   if (typeof one !== "object" || typeof other !== "object" || one === null || other === null) return one === other;
   const names = new Set([...Object.keys(one), ...Object.keys(other)]);
@@ -328,8 +324,8 @@ function checkRange(operation: Operation, body: OperationBody & { readonly kind:
 }
 
 /**
- * Checks that a client has asked for every change, and that each write happened only once. An
- * expiry is valid only for a key with a lease or a time to live.
+ * Checks that every change was requested by a client, and that each write was applied only once. An
+ * expiry is valid only for a key with a lease or a TTL.
  */
 function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataModel, claimed: Map<number, Operation>): void {
   const writers = new Map<string, Operation>();
@@ -383,14 +379,14 @@ function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataM
   }
 }
 
-/** Returns what a revision has added to a counter. */
+/** Returns the amount that a revision added to a counter. */
 function stepAt(key: string, revision: number, model: DataModel): number {
   return Number(model.at(key, revision).value) - Number(model.at(key, revision - 1).value ?? 0);
 }
 
 /**
- * Returns the transaction that has made a change. It is found by a unique value that was put for
- * the first time. A change that has only deletions can be found only by the transaction's answer.
+ * Returns the transaction that made a change, identified by a unique value that was put for the
+ * first time. A change with only deletions can be identified only by the transaction's response.
  */
 function transactionOf(change: DataChange, writers: ReadonlyMap<string, Operation>, model: DataModel): Operation | undefined {
   for (const { kind, value } of change.events) {
@@ -401,8 +397,8 @@ function transactionOf(change: DataChange, writers: ReadonlyMap<string, Operatio
 }
 
 /**
- * Checks the change of an update. Only the last try can have been put, and only if the key still
- * had the revision that this try had seen.
+ * Checks an update's change. Only the last attempt can have been applied, and only if the key still
+ * had the revision that this attempt observed.
  */
 function checkUpdate(
   operation: Operation,
@@ -419,9 +415,9 @@ function checkUpdate(
 }
 
 /**
- * Goes through calls and answers in the order of time. Each operation gets the first revision that
- * fits its answer and the operations before it. An operation can only require that its revision is
- * not lower than some others. So the first revision that fits is never worse than a later one.
+ * Sweeps through calls and responses in time order, assigning each operation the first revision
+ * consistent with its response and with earlier operations. The greedy choice is never worse than a
+ * later revision, because operations impose only lower bounds.
  */
 function checkOrder(operations: readonly Operation[], model: DataModel): void {
   const answered = operations.filter(({ outcome, told }) => outcome === "ok" || told?.code === "FUTURE_REVISION");
@@ -431,8 +427,8 @@ function checkOrder(operations: readonly Operation[], model: DataModel): void {
   let floor: Operation | undefined;
   const floors = new Map<string, Operation>();
   /**
-   * The operations that have raised the floor, in order. A read with a limit on staleness needs
-   * only those that ended long enough before it.
+   * The operations that raised the floor, in order. A bounded-staleness read is constrained only by
+   * those that ended long enough before it.
    */
   const rises: Operation[] = [];
   const revisionOf = (operation: Operation | undefined): number =>
@@ -453,8 +449,8 @@ function checkOrder(operations: readonly Operation[], model: DataModel): void {
       if (revisionOf(old) > revisionOf(bound)) bound = old;
     }
     const revision = firstFit(operation, Math.max(revisionOf(bound), operation.minRevision ?? 0), model);
-    // If an answer has no revision, it gets the first one that fits. That revision must have been
-    // applied before the answer came.
+    // A response without a revision gets the first one that fits, which must have been applied
+    // before the response arrived.
     if (revision !== undefined && model.appliedAt(revision) > operation.end)
       fail(
         `an answer is of none of the revisions that there were by then, as of ${revisionOf(bound)} and later`,
@@ -480,18 +476,18 @@ function isEventual(operation: Operation): boolean {
   return operation.consistency === "eventual" && !isWrite(operation.body);
 }
 
-/** Returns the first revision, not lower than `floor`, at which the answer is right. */
+/** Returns the first revision at or above `floor` at which the response is correct. */
 function firstFit(operation: Operation, floor: number, model: DataModel): number | undefined {
   const { body, revision, told } = operation;
   if (told !== undefined) return told.revision >= floor ? told.revision : undefined;
   if (changes(body)) return (revision as number) > floor ? revision : undefined;
   if (revision !== undefined) return revision >= floor ? revision : undefined;
   if (body.kind === "compareAndSwap") return model.firstWhere(body.key, floor, (value) => value.value !== body.expected);
-  // A past revision does not change any more. But the node that answers must have applied it.
+  // A historical revision is immutable, but the responding node must have applied it.
   if ((body.kind === "get" || body.kind === "query") && body.at !== undefined) return Math.max(floor, body.at);
   if (body.kind === "query") return firstCount(body, floor, model);
   if (body.kind !== "get") return floor;
-  // All keys were read at the same revision. So this goes on until one revision fits all of them.
+  // All keys were read at the same revision, so iterate until one revision fits them all.
   let fit = floor;
   for (let settled = 0; settled < body.keys.length;) {
     settled = 0;
@@ -506,7 +502,7 @@ function firstFit(operation: Operation, floor: number, model: DataModel): number
   return fit;
 }
 
-/** Returns the first revision with this count, because the answer to a count has no revision. */
+/** Returns the first revision with this count, since a count response has no revision. */
 function firstCount(
   { prefix, found }: OperationBody & { readonly kind: "query" },
   floor: number,

@@ -1,12 +1,14 @@
 /**
- * Checks what users were served against the lives of their rights. Each right is granted once and
- * revoked once, so a change that timed out and is applied late cannot make a verdict wrong.
+ * Checks what users were served against the lifetimes of their permissions. Each permission is
+ * granted once and revoked once, so a change that times out and is applied late cannot cause a
+ * wrong verdict.
  *
- *   - A call that begins after the revocation was acknowledged is not served. Only eventual reads and
- *     watches may be, for STALE_MS_MAX.
- *   - No write is applied behind the revocation, and nothing that was written behind it is told.
- *   - A watch has ended when its member answers a call that needed a majority after the revocation.
- *   - Between the grant and the revocation, no call is denied.
+ *   - A call that starts after the revocation was acknowledged is not served. Only eventual reads
+ *     and watches may be, for up to STALE_MS_MAX.
+ *   - No write is applied after the revocation, and nothing written after it is disclosed.
+ *   - A watch has ended by the time its member responds to a call that required a quorum after the
+ *     revocation.
+ *   - No call is denied between the grant and the revocation.
  */
 import { STALE_MS_MAX } from "../../client/auth/gate.ts";
 import { CheckFailure, type DataModel } from "./history.ts";
@@ -14,48 +16,54 @@ import { CheckFailure, type DataModel } from "./history.ts";
 /** All keys that users read and write have this prefix. */
 export const RIGHTS_PREFIX = "right/";
 
-/** The right of one user to read and write one key. Times are virtual, and Infinity means never. */
+/** One user's permission to read and write one key. Times are virtual, and Infinity means never. */
 export interface Right {
   readonly user: string;
   readonly key: string;
   revokeCalledAt: number;
   /** When the revocation was acknowledged. */
   revokedAt: number;
-  /** All later revisions were written behind the revocation. */
+  /** All later revisions were written after the revocation. */
   lastRevision: number;
-  /** All of them began after the grant was acknowledged. */
+  /** All of these started after the grant was acknowledged. */
   readonly uses: RightUse[];
 }
 
-/** A call or a watch that needs a right. */
+/** A call or watch that requires a permission. */
 export interface RightUse {
-  /** "branch" is a transaction that needs the right only in the branch that it does not take. */
+  /** "branch" is a transaction that needs the permission only in the branch that it does not take. */
   readonly kind: "put" | "branch" | "linearizable" | "lease" | "eventual" | "watch";
-  /** The opening of the node that was asked. A client of connect() chooses that itself. */
+  /** The boot of the node that was called. A connect() client chooses the node itself. */
   readonly node: string | undefined;
   readonly call: number;
-  /** The call asks for the key of another user, so it must never be served. */
+  /** The call targets another user's key, so it must never be served. */
   readonly isForeign: boolean;
   /** The unique value of a write. */
   readonly value: string | undefined;
-  /** The member's machine has slept and its wall clock was set, so no clock has shown it the time. */
+  /**
+   * The member's machine was suspended and its wall clock was set, so neither clock revealed the
+   * elapsed time.
+   */
   readonly isClockLost: boolean;
-  /** For a watch: it was registered. */
+  /** For a watch, whether it was registered. */
   isServed: boolean;
   isDenied: boolean;
   /** The newest revision whose data the user has seen. */
   seenRevision: number;
-  /** When the call was answered, or the watch or its process ended. */
+  /** When the call returned, or when the watch or its process ended. */
   end: number;
 }
 
 export interface RightsPromises {
   readonly clockDrift: number;
-  /** Each watch must end so soon after its right. Faults may rule out any such promise. */
+  /**
+   * Each watch must end within this time of losing its permission. Faults may rule out any such
+   * guarantee.
+   */
   readonly watchEndsMsMax: number | undefined;
 }
 
-/** Throws CheckFailure with the first use that is wrong. It may be called while calls are under way. */
+/** Throws CheckFailure with the first offending use. May be called while calls are in flight. */
 export function checkRights(rights: readonly Right[], model: DataModel, promises: RightsPromises): void {
   const confirmed = rights.flatMap(({ uses }) => uses.filter((use) => use.isServed && !mayBeStale(use)));
   for (const right of rights) {
@@ -89,7 +97,7 @@ function findLeak(right: Right, use: RightUse, model: DataModel, { clockDrift }:
     : undefined;
 }
 
-/** `confirmed` are the served calls that have needed a majority. */
+/** `confirmed` lists the served calls that required a quorum. */
 function findLateEnd(
   right: Right,
   watch: RightUse,

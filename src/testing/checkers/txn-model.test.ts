@@ -16,7 +16,7 @@ function filled(): DataModel {
   return model;
 }
 
-test("operations see the writes of earlier operations, and all comparisons see the data before the transaction", () => {
+test("operations see earlier operations' writes, and all comparisons see the data before the transaction", () => {
   const txn: Txn = {
     compare: [
       { key: "a", modRevision: 4 },
@@ -68,7 +68,7 @@ test("operations see the writes of earlier operations, and all comparisons see t
   assert.equal(hasChanged(answer), true);
 });
 
-test("a missing key compares as zeros, and no comparison of its value is true", () => {
+test("a missing key compares as zeros and fails every value comparison", () => {
   const holds = (compare: NonNullable<Txn["compare"]>[number]): boolean =>
     runTxn(filled(), "", 4, { compare: [compare] }).answer.succeeded;
   assert.deepEqual(
@@ -83,7 +83,7 @@ test("a missing key compares as zeros, and no comparison of its value is true", 
   );
 });
 
-test("a range is filtered, sorted and limited, and its count has all keys", () => {
+test("a range is filtered, sorted and limited, and its count includes all keys", () => {
   const data = dataAt(filled(), "", 4);
   const keys = (wish: Parameters<typeof rangeOf>[2]): string => {
     const { values, count, more } = rangeOf(data, { prefix: "" }, wish);

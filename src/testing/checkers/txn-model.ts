@@ -1,10 +1,9 @@
 /**
- * A simple second implementation of transactions and ranges, for comparison with the engine. It
- * works on plain copies of the model's data and always looks at everything. Its input is what
- * callers write, with keys and values as text. Its output is the right answer and the right
- * changes.
+ * A naive reference implementation of transactions and ranges, to compare the engine against. It
+ * works on plain copies of the model's data and always scans everything. It takes requests as
+ * callers write them, with text keys and values, and produces the expected response and changes.
  *
- * It does not know leases. So the comparisons and puts of the simulations do not use them.
+ * It does not model leases, so the simulations' comparisons and puts do not use them.
  */
 import type { Comparison, Match, Op, RangeOp, Txn } from "../../client/transaction.ts";
 import type { KeyRange } from "../../client/kv.ts";
@@ -15,12 +14,12 @@ export type RangeWish = Omit<RangeOp, "range" | "revision">;
 
 export interface RangeValues {
   readonly values: readonly ReadValue[];
-  /** It is undefined if the answer has no count. */
+  /** Undefined if the response has no count. */
   readonly count: number | undefined;
   readonly more: boolean;
 }
 
-/** The answer of one operation. Its revision is that of the data after the operation. */
+/** The result of one operation, with the data's revision after the operation. */
 export type OpAnswer =
   | { readonly kind: "get"; readonly value: ReadValue | undefined }
   | { readonly kind: "put"; readonly revision: number; readonly before: ReadValue | undefined }
@@ -37,11 +36,11 @@ export interface TxnAnswer {
 
 export interface TxnOutcome {
   readonly answer: TxnAnswer;
-  /** The changes of the transaction, in order. If there are none, it makes no revision. */
+  /** The transaction's changes, in order. If there are none, it creates no revision. */
   readonly events: readonly DataEvent[];
 }
 
-/** Keys are ASCII here, so the order of the texts is the order of their bytes. */
+/** Keys are ASCII here, so string order is byte order. */
 function covers(range: KeyRange, key: string): boolean {
   if ("prefix" in range) return key.startsWith(range.prefix as string);
   if ("all" in range) return true;
@@ -52,7 +51,7 @@ function inside(range: KeyRange, data: ReadonlyMap<string, ReadValue>): ReadValu
   return [...data.values()].filter(({ key }) => covers(range, key)).sort((one, other) => (one.key < other.key ? -1 : 1));
 }
 
-/** Returns the right answer for a range of these data. */
+/** Returns the expected result of a range over this data. */
 export function rangeOf(data: ReadonlyMap<string, ReadValue>, range: KeyRange, wish: RangeWish): RangeValues {
   const all = inside(range, data);
   const matching = all.filter(
@@ -64,7 +63,7 @@ export function rangeOf(data: ReadonlyMap<string, ReadValue>, range: KeyRange, w
   );
   const sortBy = wish.sortBy ?? "key";
   const sign = wish.order === "descending" ? -1 : 1;
-  // The sort is stable. So if the sorted fields are equal, the keys ascend, whatever the order is.
+  // The sort is stable, so ties stay in ascending key order regardless of direction.
   matching.sort((one, other) => {
     const left = one[sortBy]!;
     const right = other[sortBy]!;
@@ -78,17 +77,17 @@ export function rangeOf(data: ReadonlyMap<string, ReadValue>, range: KeyRange, w
   };
 }
 
-/** Returns the keys with the prefix that exist at a revision, by key. */
+/** Returns the keys with the prefix that exist at a revision, indexed by key. */
 export function dataAt(model: DataModel, prefix: string, revision: number): Map<string, ReadValue> {
   return new Map(model.range(prefix, revision).map((kv) => [kv.key, kv]));
 }
 
-/** Runs a transaction on the data of `revision`. All its keys must have the prefix. */
+/** Runs a transaction on the data at `revision`. All of its keys must have the prefix. */
 export function runTxn(model: DataModel, prefix: string, revision: number, txn: Txn): TxnOutcome {
   return new Run(model, prefix, revision).run(txn);
 }
 
-/** Returns true if the answer says that something was changed. */
+/** Returns whether the response reports any change. */
 export function hasChanged(answer: TxnAnswer): boolean {
   return answer.results.some(
     (result) =>
@@ -103,9 +102,7 @@ class Run {
   readonly #model: DataModel;
   readonly #prefix: string;
   readonly #revision: number;
-  /**
-   * The data before the transaction. All comparisons use them, even those of nested transactions.
-   */
+  /** The data before the transaction. All comparisons use it, even those in nested transactions. */
   readonly #before: ReadonlyMap<string, ReadValue>;
   readonly #data: Map<string, ReadValue>;
   readonly #events: DataEvent[] = [];

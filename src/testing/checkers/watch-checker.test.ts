@@ -54,7 +54,7 @@ const rejected = (record: WatchRecord, finding: RegExp): void => {
   );
 };
 
-test("a complete watch is accepted, from the start or from the middle, with a filter, or ended early by its reader", () => {
+test("a complete watch is accepted from the start or the middle, with a filter, or ended early by its reader", () => {
   checkWatch(watch([FIRST, SECOND, GONE]), data);
   checkWatch(watch([SECOND, GONE], { fromRevision: 3 }), data);
   checkWatch(watch([GONE], { only: "deletes" }), data);
@@ -62,7 +62,7 @@ test("a complete watch is accepted, from the start or from the middle, with a fi
   checkWatch(watch([FIRST, { kind: "progress", revision: 3 }, SECOND, GONE, { kind: "progress", revision: 5 }]), data);
 });
 
-test("a lost, repeated, swapped or misplaced batch is rejected", () => {
+test("a lost, duplicated, reordered or misplaced batch is rejected", () => {
   rejected(watch([FIRST, GONE]), /the watch missed revision 4/);
   rejected(watch([FIRST, SECOND]), /the watch missed revision 5/);
   rejected(watch([FIRST, FIRST, SECOND, GONE]), /again or too late/);
@@ -70,7 +70,7 @@ test("a lost, repeated, swapped or misplaced batch is rejected", () => {
   rejected(watch([FIRST, { kind: "progress", revision: 4 }]), /the watch missed revision 4/);
 });
 
-test("an event with a wrong value, previous value, cause or creation is rejected", () => {
+test("an event with the wrong value, previous value, cause or creation is rejected", () => {
   rejected(watch([events(2, put("a/1", "v9", true))]), /not what happened/);
   rejected(watch([FIRST, events(4, put("a/1", "v3", false, "v2"))]), /not what happened/);
   rejected(watch([events(2, put("a/1", "v1", false))]), /not what happened/);
@@ -84,7 +84,7 @@ test("an event with a wrong value, previous value, cause or creation is rejected
   );
 });
 
-test("a watch may get a reset with the present data, or an error, instead of compacted events", () => {
+test("a watch may get a reset with the current data, or an error, instead of compacted events", () => {
   const reset: WatchedBatch = { kind: "reset", revision: 4, values: [data.at("a/1", 4)], reason: "compacted" };
   checkWatch(watch([reset, GONE], { onGap: "reset" }), data);
   rejected(watch([reset, GONE]), /nobody asked for/);
@@ -97,7 +97,7 @@ test("a watch may get a reset with the present data, or an error, instead of com
   rejected(watch([FIRST, SECOND], { compactRevision: 5 }), /5 was still there/);
 });
 
-test("a revision that comes in several batches must be complete and in order, with nothing in between", () => {
+test("a revision split across batches must be complete, ordered and contiguous", () => {
   const model = new DataModel();
   const keys = ["a/1", "a/2", "a/3"];
   model.apply({ revision: 2, events: keys.map((key) => ({ kind: "put", key, value: `v ${key}`, cause: undefined })) });
@@ -115,7 +115,7 @@ test("a revision that comes in several batches must be complete and in order, wi
   check(part(2, one, two), events(2, three), next);
   checkWatch(watch([part(2, one)], { isLive: false }), model);
   checkWatch(watch([part(2, one)], { compactRevision: 3 }), model);
-  // A reset in the middle of a revision replaces the parts that came before.
+  // A mid-revision reset supersedes the earlier parts.
   const reset: WatchedBatch = { kind: "reset", revision: 2, values: keys.map((key) => model.at(key, 2)), reason: "compacted" };
   check(part(2, one), reset, next);
   isRejected(/the watch missed revision 2/, part(2, one));

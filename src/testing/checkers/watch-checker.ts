@@ -1,6 +1,6 @@
 /**
- * Checks that a watch got every event once and in order. It compares the batches with the model of
- * the changes.
+ * Checks that a watch received every event exactly once and in order, by comparing its batches with
+ * the model.
  */
 import { CheckFailure, type DataEvent, type DataModel, type ReadValue } from "./history.ts";
 
@@ -10,9 +10,7 @@ export interface WatchedEvent {
   readonly value: string;
   readonly created: boolean;
   readonly cause: DataEvent["cause"];
-  /**
-   * The value before the event. Undefined if there was none, or if the watch did not ask for it.
-   */
+  /** The value before the event. Undefined if there was none or the watch did not request it. */
   readonly prevValue: string | undefined;
 }
 
@@ -27,27 +25,27 @@ export type WatchedBatch =
       readonly reason: "initial" | "compacted" | "restored";
     };
 
-/** A watch of a simulation, with everything that its reader got. */
+/** A simulated watch, with everything that its reader received. */
 export interface WatchRecord {
   readonly watcher: string;
-  /** The node that served the watch, and how many times it had been opened. */
+  /** The node that served the watch, and its boot number. */
   readonly node: string;
   readonly prefix: string;
-  /** The first revision that the watch wants. It is 0 until the watch is registered. */
+  /** The first revision that the watch wants, or 0 until it is registered. */
   fromRevision: number;
   readonly prevKv: boolean;
   readonly only: "puts" | "deletes" | undefined;
   readonly onGap: "throw" | "reset";
-  /** It is true if the watch has asked for the present data first. */
+  /** Whether the watch requested the current data first. */
   readonly initial: boolean;
   readonly batches: WatchedBatch[];
   /** Set if the watch ended with COMPACTED. */
   compactRevision: number | undefined;
-  /** It is true if the watch was still open at the end. Then it must have got everything. */
+  /** Whether the watch was still open at the end, in which case it must have received everything. */
   isLive: boolean;
 }
 
-/** Throws CheckFailure with the first batch that is wrong. */
+/** Throws CheckFailure with the first incorrect batch. */
 export function checkWatch(watch: WatchRecord, model: DataModel): void {
   const fail = (finding: string, batch?: WatchedBatch): never => {
     const shown = { ...watch, batches: watch.batches.length };
@@ -60,10 +58,9 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
     if (watch.batches.length > 0) fail("batches before the registration was known");
     return;
   }
-  // The watch has got all matching events before revision `next`.
+  // The watch has received all matching events before revision `next`.
   let next = watch.fromRevision;
-  // The number of events of revision `next` that the watch has got, if that revision comes in
-  // several batches.
+  // Events of revision `next` received so far, if that revision spans several batches.
   let toldOfNext = 0;
   const expectNothingBefore = (revision: number, batch?: WatchedBatch): void => {
     for (; next < revision; next++) {

@@ -1,7 +1,7 @@
 /**
- * An entry that changes a member's addresses changes nothing else. Voters, learners and
- * incarnations are the same as before. So such an entry can never change a quorum, whatever the
- * member says and however late it arrives.
+ * An entry that changes a member's addresses changes nothing else: voters, learners and
+ * incarnations stay the same. Such an entry can therefore never change a quorum, whatever the
+ * member reports and however late it arrives.
  */
 import type { Configuration, MemberRecord } from "../../core/raft/configuration.ts";
 import type { LogWrite } from "../../storage/storage.ts";

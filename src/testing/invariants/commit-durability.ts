@@ -1,7 +1,7 @@
 /**
- * A committed entry is on the disks of a majority of voters. In a joint configuration, that is a
- * majority of both halves (Raft 5.3, 6). This counts what the disks have confirmed, not what the
- * leader has counted.
+ * A committed entry is durable on a majority of voters, or on majorities of both halves of a joint
+ * configuration (Raft 5.3, 6). This counts what the disks have confirmed, not what the leader
+ * believes.
  */
 import { CheckFailure } from "../checkers/history.ts";
 import type { CommittedEntries } from "./committed-entries.ts";
@@ -23,10 +23,11 @@ export class CommitDurability implements Invariant {
     if (raft.role !== "leader" || term === undefined || index <= this.#committed.lastIndex) return;
     const holders = new Set<string>();
     for (const other of this.#members()) {
-      // An acknowledgement can be counted after the disk behind it was wiped.
+      // An acknowledgment can be counted after its sender's disk was wiped.
       for (const { id, log } of [other, ...other.lostLogs]) if (log.isFounded && log.durable.holds(index, term)) holders.add(id);
     }
-    // In one event a leader may commit, and then append a configuration. That one had no say yet.
+    // A leader may commit and then append a configuration within one event. That configuration did
+    // not apply to the commit.
     const before = index < raft.configurationIndex ? member.configurationBefore : undefined;
     if (before !== undefined && isMajorityOfBoth(before, holders)) return;
     if (!isMajorityOfBoth(raft.configuration, holders)) {

@@ -1,6 +1,6 @@
 /**
- * A leader commits by counting only entries of its own term. Earlier entries are committed with
- * them (Raft 5.4.2, figure 8).
+ * A leader commits by counting replicas only for entries of its own term. Earlier entries are
+ * committed indirectly (Raft 5.4.2, figure 8).
  */
 import { CheckFailure } from "../checkers/history.ts";
 import type { Invariant, MemberView, RaftView } from "./invariant.ts";

@@ -1,7 +1,7 @@
 /** All entries that were ever committed, by index. Several invariants share this record. */
 export class CommittedEntries {
   /**
-   * The index of the first known entry. Everything before it belongs to the founding and counts as
+   * The index of the first known entry. Everything before it belongs to the bootstrap and counts as
    * committed.
    */
   #first = 0;
@@ -15,7 +15,7 @@ export class CommittedEntries {
     return this.#first;
   }
 
-  /** Returns undefined if the entry lies before the first one, or is not committed yet. */
+  /** Returns undefined if the entry precedes the first one or is not committed yet. */
   termAt(index: number): number | undefined {
     return this.#terms[index - this.#first];
   }

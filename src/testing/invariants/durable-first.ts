@@ -1,6 +1,6 @@
 /**
- * A member promises nothing before it is on disk (Raft 5.1 and figure 2). Everything that the disk
- * has confirmed is there after every restart.
+ * A member promises nothing before it is durable (Raft 5.1 and figure 2), and everything that the
+ * disk has confirmed survives every restart.
  */
 import type { Message } from "../../core/raft/message.ts";
 import type { Recovered } from "../../storage/storage.ts";
@@ -36,7 +36,7 @@ export class DurableFirst implements Invariant {
     }
   }
 
-  /** The member counts its own entries as stored, towards its own quorum. */
+  /** The member counts its own persisted entries toward its quorum. */
   onPersisted(member: MemberView, raft: RaftView): void {
     const { durable } = member.log;
     const term = raft.termAt(raft.persistedIndex);

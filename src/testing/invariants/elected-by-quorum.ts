@@ -1,6 +1,6 @@
 /**
- * The leader of a term has the votes of a majority of voters. In a joint configuration, that is a
- * majority of both halves (Raft 5.2, 6).
+ * The leader of a term has the votes of a majority of voters, or of majorities of both halves of a
+ * joint configuration (Raft 5.2, 6).
  */
 import type { Message } from "../../core/raft/message.ts";
 import { CheckFailure } from "../checkers/history.ts";
@@ -21,7 +21,7 @@ export class ElectedByQuorum implements Invariant {
   onRole(member: MemberView, raft: RaftView): void {
     if (raft.role !== "leader") return;
     const votes = this.#votes.get(`${raft.term} ${member.id}`) ?? new Set<string>();
-    // A single voter asks nobody.
+    // A sole voter sends no requests.
     if (member.log.durableVote.term === raft.term && member.log.durableVote.votedFor === member.id) votes.add(member.id);
     const { configuration } = raft;
     if (isMajorityOfBoth(configuration, votes)) return;

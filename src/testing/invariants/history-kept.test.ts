@@ -7,8 +7,8 @@ import type { MachineView, MemberView } from "./invariant.ts";
 const member = {} as MemberView;
 
 /**
- * Shows the invariant one machine in each of these states: its lease clock, its revision, and the
- * revision up to which history is compacted.
+ * Feeds the invariant one state machine in each of the given states: lease clock, revision and
+ * compact revision.
  */
 function tell(
   kept: HistoryKept,
@@ -34,7 +34,7 @@ function create(wasDiskFull = false): HistoryKept {
   return kept;
 }
 
-test("history may be removed if it is old, if there is too much, if somebody asks, or if a disk is full", () => {
+test("history may be removed if it is old, too large, explicitly compacted, or on a full disk", () => {
   tell(create(true), [0, 1, 0], [10, 10, 10]);
   tell(create(), [0, 1, 0], [10, 10, 0], [2_000, 10, 5]);
   tell(create(), [0, 1, 0], [10, 200, 100]);
@@ -43,7 +43,7 @@ test("history may be removed if it is old, if there is too much, if somebody ask
   assert.deepEqual([asked.readableFrom(4), asked.readableFrom(5)], [1, 8]);
 });
 
-test("history that is young or among the last revisions may not be removed without a reason", () => {
+test("history that is recent or among the last revisions may not be removed without a reason", () => {
   assert.throws(() => tell(create(), [0, 1, 0], [10, 10, 5]), CheckFailure);
   assert.throws(() => tell(create(), [0, 1, 0], [10, 10, 0], [2_000, 10, 8]), CheckFailure);
 });

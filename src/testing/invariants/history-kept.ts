@@ -1,7 +1,7 @@
 /**
- * History is compacted only for a reason. Somebody has asked for it, there is too much of it, a
- * disk has no space, or it is old by the lease clock. So whenever a client hears "compacted", there
- * must have been such a reason.
+ * History is compacted only for a reason: a client requested it, it exceeds a limit, a disk is
+ * full, or it is old by the lease clock. Every "compacted" error that a client sees must have such
+ * a reason.
  */
 import { CheckFailure } from "../checkers/history.ts";
 import type { Invariant, MachineView, MemberView } from "./invariant.ts";
@@ -10,27 +10,24 @@ export interface HistoryRulesView {
   readonly ms: number;
   readonly revisionsMin: number;
   readonly revisionsMax: number;
-  /** Bounds on bytes may remove any part of history. */
+  /** Byte limits may remove any part of history. */
   readonly isBoundByBytes: boolean;
-  /** Tells whether somebody has asked to compact to this revision. */
+  /** Returns whether a compaction to this revision was requested. */
   isAsked(revision: number): boolean;
   /**
-   * Tells whether some member's disk has been full. Such a member may have removed any part of
-   * history, perhaps only now.
+   * Returns whether any member's disk has been full. Such a member may have removed any part of
+   * history, possibly only now.
    */
   wasDiskFull(): boolean;
 }
 
 export class HistoryKept implements Invariant {
-  /** It is undefined while it is not known what may be removed. */
+  /** Undefined until it is known what may be removed. */
   rules: HistoryRulesView | undefined;
   readonly #compacted: { readonly at: number; readonly through: number }[] = [];
   readonly #now: () => number;
   #revision = 1;
-  /**
-   * For each revision, a reading of the lease clock. The entry of the revision has this reading or
-   * a later one.
-   */
+  /** For each revision, a lower bound on the lease clock of its entry. */
   readonly #clocks: number[] = [];
   readonly #lastClock = new WeakMap<MachineView, number>();
 
@@ -56,7 +53,7 @@ export class HistoryKept implements Invariant {
   #check({ revision, clockMs }: MachineView, through: number): void {
     const { rules } = this;
     if (rules === undefined || rules.isBoundByBytes) return;
-    // Revisions are removed with the next entry, which may itself have made some.
+    // Revisions are removed with the next entry, which may itself have created some.
     if (through <= revision - rules.revisionsMax) return;
     if (rules.isAsked(through + 1) || rules.wasDiskFull()) return;
     const isOld = clockMs - (this.#clocks[through + 1] ?? 0) >= rules.ms && through + 1 <= revision - rules.revisionsMin;

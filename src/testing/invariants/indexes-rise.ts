@@ -1,6 +1,6 @@
 /**
- * The commit index and the term of a member never fall while it runs. Once the member has promised
- * something in a term, its term does not fall over restarts either.
+ * A running member's commit index and term never decrease. Once the member has promised something
+ * in a term, its term does not decrease across restarts either.
  */
 import type { Message } from "../../core/raft/message.ts";
 import type { Recovered } from "../../storage/storage.ts";
@@ -20,7 +20,7 @@ export class IndexesRise implements Invariant {
 
   onRecovered(member: MemberView, recovered: Recovered): void {
     if (recovered.log === undefined) {
-      // This is a new directory. The earlier one was wiped, and this is another member.
+      // A new directory: the old one was wiped, so this is a different member.
       this.#toldTerms.delete(member.name);
       return;
     }

@@ -1,7 +1,7 @@
 /**
- * Defines what an invariant sees. Each invariant is a file of its own in this folder. It checks
- * things as they happen, and throws CheckFailure at the first event that breaks it. It keeps its
- * own records, and reads nothing of the members' code but the fields that are named here.
+ * The interface between invariants and the simulation. Each invariant has its own file in this
+ * directory, checks events as they happen, and throws CheckFailure at the first violation. It keeps
+ * its own records, and reads no member state other than the fields declared here.
  */
 import type { SnapshotBasis } from "../../core/kv/state/snapshot-basis.ts";
 import type { Configuration, MemberId } from "../../core/raft/configuration.ts";
@@ -12,7 +12,7 @@ import type { LogWrite, Recovered } from "../../storage/storage.ts";
 import type { Table } from "../../core/kv/table/table.ts";
 import type { MemberLog } from "./member-log.ts";
 
-/** The part of a member's Raft that invariants look at. */
+/** The part of a member's Raft state that invariants inspect. */
 export interface RaftView {
   readonly role: Role;
   readonly term: number;
@@ -26,67 +26,59 @@ export interface RaftView {
   leaseUntil(): number;
 }
 
-/** The part of a member's state machine that invariants look at. */
+/** The part of a member's state machine that invariants inspect. */
 export interface MachineView {
   readonly appliedIndex: number;
   readonly revision: number;
   readonly compactRevision: number;
   readonly clockMs: number;
-  /** It is true while an entry is being applied. */
+  /** Whether an entry is being applied. */
   readonly applying: boolean;
   readonly table: Table;
   copy(): SnapshotBasis;
 }
 
 export interface MemberView {
-  /** The configuration that the member had before the present event. */
+  /** The member's configuration before the current event. */
   readonly configurationBefore: Configuration | undefined;
   readonly name: string;
   readonly id: MemberId;
-  /** Counts how many times the member was opened. */
+  /** How many times the member has been opened. */
   readonly boot: number;
   readonly log: MemberLog;
-  /**
-   * The logs of disks that the machine has lost since. They were acknowledged while they were
-   * there.
-   */
+  /** The logs of disks that the machine has since lost. They were acknowledged while they existed. */
   readonly lostLogs: readonly { readonly id: MemberId; readonly log: MemberLog }[];
   /** The monotonic clock of the member's machine. */
   now(): number;
-  /** It is true if the machine was suspended since the process began. */
+  /** Whether the machine has been suspended since the process started. */
   readonly hasSlept: boolean;
-  /** It is undefined until the opening has come so far. */
+  /** Undefined until startup has progressed far enough. */
   readonly raft: RaftView | undefined;
   readonly machine: MachineView | undefined;
 }
 
 export interface Invariant {
-  /** The data directory was opened. `member.log` still holds what was known before. */
+  /** The data directory was opened. `member.log` still holds the previous state. */
   onRecovered?(member: MemberView, recovered: Recovered): void;
-  /** The identity is on the member's disk, or was found there. */
+  /** The identity was saved to the member's disk, or found there. */
   onIdentity?(member: MemberView, identity: Identity): void;
-  /** The member's disk is gone. */
+  /** The member's disk was wiped. */
   onWiped?(member: MemberView): void;
-  /** Called before `member.log` takes the write in. */
+  /** Called before `member.log` records the write. */
   onWrite?(member: MemberView, write: LogWrite): void;
-  /** Term and vote are on disk. */
+  /** The term and vote are durable. */
   onVotePersisted?(member: MemberView, vote: Vote): void;
-  /** Called when the message leaves. `to` is the receiver's id. */
+  /** Called when the message is sent. `to` is the receiver's ID. */
   onSend?(member: MemberView, message: Message): void;
-  /** Role or term have changed since the last event. */
+  /** The role or term has changed since the last event. */
   onRole?(member: MemberView, raft: RaftView, before: { readonly role: Role; readonly term: number } | undefined): void;
   onCommit?(member: MemberView, raft: RaftView, before: number): void;
   onPersisted?(member: MemberView, raft: RaftView): void;
-  /** The log is about to name a snapshot. */
+  /** The log is about to reference a snapshot. */
   onSnapshot?(member: MemberView, meta: SnapshotMeta, resetLog: boolean): void;
-  /**
-   * A batch is about to bring the record store that the log names to the state after this entry.
-   */
+  /** A batch is about to advance the referenced record store to the state after this entry. */
   onStored?(member: MemberView, meta: SnapshotMeta): void;
-  /**
-   * The data are at another revision than after the last event. That can be a revision within an
-   * entry.
-   */
+  /** The revision has changed since the last event, possibly to one in the middle of an entry. */
   onRevision?(member: MemberView, machine: MachineView): void;
   onApplied?(member: MemberView, machine: MachineView, before: number): void;
 }

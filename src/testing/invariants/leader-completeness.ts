@@ -18,7 +18,7 @@ export class LeaderCompleteness implements Invariant {
     const committed = this.#committed;
     for (let index = Math.max(committed.firstIndex, raft.firstIndex); index <= committed.lastIndex; index++) {
       const term = committed.termAt(index) as number;
-      // A leader may not know yet that another one was elected. Nothing is demanded of it.
+      // A deposed leader may not know yet that another was elected. It is exempt.
       if (term > raft.term) return;
       if (raft.termAt(index) !== term) {
         throw new CheckFailure(

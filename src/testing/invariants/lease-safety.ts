@@ -1,7 +1,6 @@
 /**
- * While a leader can serve reads from its lease, no other leader is elected (thesis 6.4.1). This is
- * checked when a leader is elected: no other member may still believe in its lease, by its own
- * clock.
+ * No other leader is elected while a leader can serve lease reads (thesis 6.4.1). At each election,
+ * checks that no other member still holds a valid lease by its own clock.
  */
 import { CheckFailure } from "../checkers/history.ts";
 import type { Invariant, MemberView, RaftView } from "./invariant.ts";
@@ -17,8 +16,7 @@ export class LeaseSafety implements Invariant {
     if (raft.role !== "leader") return;
     for (const other of this.#members()) {
       const { raft: otherRaft } = other;
-      // A machine that has slept notices it when it next looks at its clocks. That is before it
-      // serves anything.
+      // A machine that was suspended notices at its next clock read, before it serves anything.
       if (other === member || otherRaft === undefined || otherRaft.role !== "leader" || other.hasSlept) continue;
       const left = otherRaft.leaseUntil() - other.now();
       if (left > 0) {

@@ -1,7 +1,7 @@
 /**
- * Log Matching (Raft 5.3): two entries of the same index and term are the same, and so is
- * everything before them. It is enough to check that they have the same bytes, and that the entries
- * before them have the same term. The rest follows by induction.
+ * Log Matching (Raft 5.3): two entries with the same index and term are identical, as are all
+ * entries before them. It suffices to check that they have the same bytes and that their
+ * predecessors have the same term; the rest follows by induction.
  */
 import type { LogWrite } from "../../storage/storage.ts";
 import { CheckFailure } from "../checkers/history.ts";

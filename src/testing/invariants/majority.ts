@@ -1,6 +1,4 @@
-/**
- * Tells what a majority is. This does not use core/raft/quorum.ts, because that is what is tested.
- */
+/** An independent definition of a majority. It avoids core/raft/quorum.ts, which is under test. */
 import type { Configuration } from "../../core/raft/configuration.ts";
 
 export function isMajorityOfBoth({ incoming, outgoing }: Configuration, members: ReadonlySet<string>): boolean {

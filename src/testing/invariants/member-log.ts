@@ -1,7 +1,7 @@
 /**
- * Tracks what a member's log holds, and what of it is on its disk. It is recorded from outside,
- * from what the storage was asked to write and what it has confirmed. So neither Raft's own
- * records nor the disk's have to be trusted.
+ * Tracks what a member's log holds and how much of it is durable. This is observed from outside,
+ * from storage writes and their acknowledgments, so neither Raft's nor the disk's own bookkeeping
+ * has to be trusted.
  */
 import type { Configuration } from "../../core/raft/configuration.ts";
 import { decodeConfiguration } from "../../core/raft/configuration-codec.ts";
@@ -10,7 +10,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { RecoveredLog, Vote } from "../../core/raft/ready.ts";
 import type { LogWrite } from "../../storage/storage.ts";
 
-/** The terms of entries by index, behind a base that stands for all earlier ones. */
+/** Entry terms by index, after a base that stands for all earlier entries. */
 export class TermList {
   baseIndex = 0;
   baseTerm = 0;
@@ -20,14 +20,14 @@ export class TermList {
     return this.baseIndex + this.#terms.length;
   }
 
-  /** Returns undefined for an index behind the end or before the base. */
+  /** Returns undefined for an index past the end or before the base. */
   termAt(index: number): number | undefined {
     return index === this.baseIndex ? this.baseTerm : this.#terms[index - this.baseIndex - 1];
   }
 
   /**
-   * Tells whether an entry of this index and term is in the list. Everything before the base counts
-   * as held.
+   * Returns whether the list has an entry with this index and term. Everything before the base
+   * counts as present.
    */
   holds(index: number, term: number): boolean {
     return index < this.baseIndex || this.termAt(index) === term;
@@ -38,7 +38,7 @@ export class TermList {
     this.#terms.push(term);
   }
 
-  /** Removes the entry at `from` and all behind it. */
+  /** Removes the entry at `from` and all that follow. */
   truncate(from: number): void {
     const kept = from - this.baseIndex - 1;
     if (kept < 0) throw new RangeError(`index ${from} lies before the base ${this.baseIndex}`);
@@ -62,17 +62,14 @@ export class TermList {
   }
 }
 
-/** A member's disk, over all its restarts, until it is wiped. */
+/** A member's disk, across restarts, until it is wiped. */
 export class MemberLog {
-  /** Lists the entries that the storage was asked to hold. */
+  /** The entries that were submitted to storage. */
   readonly written: TermList = new TermList();
-  /** Lists the entries that the storage has confirmed. */
+  /** The entries that storage has acknowledged. */
   readonly durable: TermList = new TermList();
   durableVote: Vote = { term: 0, votedFor: undefined };
-  /**
-   * The configurations that were written, in the order of their indexes. The first is that of the
-   * base.
-   */
+  /** The configurations that were written, in index order, starting with that of the base. */
   configurations: { readonly index: number; readonly configuration: Configuration }[] = [];
   isFounded = false;
 
@@ -87,7 +84,7 @@ export class MemberLog {
   write(write: LogWrite): void {
     const [first] = write.entries;
     if (first === undefined) return;
-    // The old entries may be gone from the disk at any moment from now on.
+    // From now on, the old entries may disappear from the disk at any moment.
     if (first.index <= this.durable.lastIndex) this.durable.truncate(first.index);
     this.configurations = this.configurations.filter((item) => item.index < first.index);
     for (const entry of write.entries) {
@@ -97,7 +94,7 @@ export class MemberLog {
     }
   }
 
-  /** An earlier write is on disk. Only those of its entries count that were not replaced since. */
+  /** Records that an earlier write is durable. Entries that have since been replaced are ignored. */
   persisted(write: LogWrite): void {
     if (write.vote !== undefined) this.durableVote = write.vote;
     for (const entry of write.entries) {

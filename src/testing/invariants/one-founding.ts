@@ -1,12 +1,12 @@
 /**
- * Checks that a cluster is founded only once:
+ * Checks that a cluster is bootstrapped only once:
  *
- *   - A member becomes active, and may vote, only by a founding that was on the disk of every
- *     member that it names.
- *   - Each founding has an id of its own.
- *   - All active members have the same founding.
- *   - A node has joined only if the configuration that names it is committed.
- *   - A member that is not active sends no message of Raft.
+ *   - A member becomes active, and may vote, only through a bootstrap that was on the disk of every
+ *     member that it lists.
+ *   - Each bootstrap has a unique ID.
+ *   - All active members have the same bootstrap.
+ *   - A node has joined only if the configuration that includes it is committed.
+ *   - An inactive member sends no Raft messages.
  */
 import type { Configuration } from "../../core/raft/configuration.ts";
 import type { Message } from "../../core/raft/message.ts";
@@ -15,24 +15,24 @@ import { CheckFailure } from "../checkers/history.ts";
 import type { Invariant, MemberView, RaftView } from "./invariant.ts";
 
 export class OneFounding implements Invariant {
-  /** The members whose disks have held each founding. */
+  /** For each bootstrap, the members whose disks have held it. */
   readonly #holders = new Map<string, Set<string>>();
-  /** The founding by which each member is active. */
+  /** The bootstrap through which each member is active. */
   readonly #active = new Map<string, string>();
-  /** Records what the log of each founding member begins with. */
+  /** What each initial member's log starts with. */
   readonly #begins = new Map<string, { readonly index: number; readonly disks: string }>();
   /** The highest index that any member knows to be committed. */
   #commitIndex = 0;
-  /** The founding under which leaders were elected. */
+  /** The bootstrap under which leaders were elected. */
   #led: string | undefined;
 
-  /** The disks that the founding of each cluster names. */
+  /** The disks listed in each cluster's bootstrap. */
   readonly #disks = new Map<string, string>();
 
   onIdentity(member: MemberView, { clusterId, founding, phase, joinedIndex }: Identity): void {
     if (founding === undefined) return;
     if (joinedIndex !== undefined) {
-      // A member that has joined takes part under the founding of those that have taken it in.
+      // A member that joined participates under the bootstrap of the members that admitted it.
       const [theirs] = this.#active.values();
       if (theirs === undefined) throw new CheckFailure("one founding", `${member.name} has joined, and nobody is active`);
       if (joinedIndex > this.#commitIndex)

@@ -1,6 +1,6 @@
 /**
- * A member votes for at most one candidate in a term, over all its restarts (Raft 5.2). This checks
- * what it has told the candidates, and what is on its disk.
+ * A member votes for at most one candidate per term, across restarts (Raft 5.2). Checks both the
+ * votes that it sends and those on its disk.
  */
 import type { Message } from "../../core/raft/message.ts";
 import type { Vote } from "../../core/raft/ready.ts";

@@ -1,22 +1,19 @@
 /**
- * The data of all members go through the same changes, and members that have applied the same index
- * have the same state. On the way this gathers the changes from the members' own event logs. They
- * become the model with which clients' answers are compared.
+ * All members apply the same changes, and members at the same applied index have the same state.
+ * This also collects the changes from the members' own event logs into the model against which
+ * client responses are checked.
  */
 import { stateHash } from "../../core/kv/snapshots/writing.ts";
 import { CheckFailure, type DataChange, type DataEvent, type DataModel } from "../checkers/history.ts";
 import type { Invariant, MachineView, MemberView } from "./invariant.ts";
 
-/**
- * States are compared at every index that is a multiple of this, because hashing a state takes
- * time.
- */
+/** States are compared only at multiples of this index, because hashing is expensive. */
 const HASH_EVERY = 16;
 
 export class ReplicasEqual implements Invariant {
   readonly #model: DataModel;
   readonly #hashes = new Map<number, { readonly hash: number; readonly member: string }>();
-  /** The last revision that was compared, for each machine. */
+  /** The last revision compared, per state machine. */
   readonly #seen = new WeakMap<MachineView, number>();
 
   constructor(model: DataModel) {
@@ -31,7 +28,7 @@ export class ReplicasEqual implements Invariant {
     if (machine.appliedIndex % HASH_EVERY === 0 && !machine.applying) this.compareHashes(member, machine);
   }
 
-  /** Must also be called at the end, when all members have applied the same. */
+  /** Must also be called at the end, when all members have reached the same applied index. */
   compareHashes(member: MemberView, machine: MachineView): void {
     const hash = stateHash(machine);
     const other = this.#hashes.get(machine.appliedIndex);
@@ -47,7 +44,7 @@ export class ReplicasEqual implements Invariant {
   #compareChanges(member: MemberView, machine: MachineView): void {
     const { table } = machine;
     const from = Math.max(this.#seen.get(machine) ?? 0, machine.compactRevision) + 1;
-    // Only whole revisions are compared. The machine's own revision tells which are whole.
+    // Compare only complete revisions, as indicated by the state machine's own revision.
     let at = table.seekEvent(from);
     let revision = from;
     const fail = (finding: string): never => {
@@ -82,7 +79,7 @@ function eventOf(table: MachineView["table"], at: number): DataEvent {
     : { kind: "delete", key, value: "", cause };
 }
 
-/** TextDecoder accepts no view of shared memory. */
+/** TextDecoder rejects views of shared memory. */
 function text(bytes: Uint8Array): string {
   return decoder.decode(bytes.slice());
 }

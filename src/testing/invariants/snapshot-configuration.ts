@@ -1,6 +1,6 @@
 /**
- * A snapshot has the configuration as of its last index, joint or not (Raft 7). It does not have
- * the latest one.
+ * A snapshot carries the configuration as of its last index, joint or not, rather than the latest
+ * one (Raft 7).
  */
 import type { Configuration } from "../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";

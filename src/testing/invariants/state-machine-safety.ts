@@ -7,7 +7,7 @@ export class StateMachineSafety implements Invariant {
   readonly #committed: CommittedEntries;
 
   /**
-   * Adds new entries to `committed`. So it must be called after all invariants that ask what was
+   * Adds new entries to `committed`, so it must run after all invariants that read what was
    * committed before.
    */
   constructor(committed: CommittedEntries) {
@@ -18,7 +18,7 @@ export class StateMachineSafety implements Invariant {
     const committed = this.#committed;
     for (let index = before + 1; index <= raft.commitIndex; index++) {
       const term = raft.termAt(index);
-      // Entries that a snapshot has brought are no longer in the log.
+      // Entries that arrived in a snapshot are not in the log.
       if (term === undefined) continue;
       const other = committed.termAt(index);
       if (other !== undefined && other !== term) {

@@ -1,7 +1,7 @@
 /**
- * A member's record store never holds the result of an entry that is not on the member's own disk.
- * After a crash, a store that is ahead of its log would hold something that the cluster may still
- * replace.
+ * A member's record store never holds the result of an entry that is not durable in the member's
+ * own log. After a crash, a store ahead of its log would hold state that the cluster may still
+ * overwrite.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { CheckFailure } from "../checkers/history.ts";

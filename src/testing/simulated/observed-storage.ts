@@ -1,6 +1,6 @@
 /**
- * A member's storage with an observer. The observer hears of everything that is written, and of
- * everything that the disk has confirmed, as it happens. It changes nothing.
+ * Wraps a member's storage with a passive observer, which is notified of every write and every
+ * acknowledgment from the disk as it happens.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { EngineError } from "../../errors.ts";
@@ -10,12 +10,12 @@ import type { Entry } from "../../core/raft/entry.ts";
 export interface StorageOnlooker {
   onWrite(write: LogWrite): void;
   onPersisted(write: LogWrite): void;
-  /** The identity is on disk. */
+  /** The identity is durable. */
   onIdentity(bytes: Uint8Array): void;
   onFounded(meta: SnapshotMeta): void;
   onSnapshotBegins(meta: SnapshotMeta, resetLog: boolean): void;
   onSnapshotDone(meta: SnapshotMeta, resetLog: boolean): void;
-  /** A batch is about to bring the record store to the state after this entry. */
+  /** A batch is about to advance the record store to the state after this entry. */
   onStored(meta: SnapshotMeta): void;
 }
 

@@ -1,7 +1,7 @@
 /**
- * The boundary between an application's thread and its node's thread, under virtual time. Messages
- * take a moment, arrive in order, and several can arrive at once. The process may be stopped
- * meanwhile.
+ * Simulates the boundary between the application thread and the node thread, in virtual time.
+ * Messages are briefly delayed, arrive in order, and can arrive together. The process may be paused
+ * in the meantime.
  */
 import type { FromNode, NodePort, ToNode } from "../../node/context/boundary.ts";
 import type { SimProcess } from "./sim-process.ts";
@@ -9,10 +9,7 @@ import type { SimRandom } from "./sim-random.ts";
 
 const DELAY_MS_MAX = 0.1;
 
-/**
- * Wraps a port so that its messages are delayed in both directions. All messages that wait arrive
- * together.
- */
+/** Wraps a port to delay its messages in both directions. All pending messages arrive together. */
 export function delayPort(port: NodePort, process: SimProcess, random: SimRandom): NodePort {
   const { scheduler } = process.machine;
   const lane = <T>(arrive: (messages: readonly T[]) => void): ((messages: readonly T[]) => void) => {

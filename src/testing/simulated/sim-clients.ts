@@ -1,6 +1,7 @@
 /**
- * Remote clients in a simulated cluster. Each has a machine of its own. It runs the shipped client,
- * and its messages reach the shipped server side as bytes. Only HTTP/2 and the sockets are left out.
+ * Remote clients in a simulated cluster, each on its own machine. They run the production client,
+ * whose messages reach the production server code as bytes. Only HTTP/2 and the sockets are
+ * omitted.
  */
 import { AnswerRoom } from "../../api/answer-room.ts";
 import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
@@ -17,11 +18,11 @@ import { SimMachine, SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import { ANONYMOUS, type Caller } from "../../core/kv/accounts/caller.ts";
 
-/** Lost bytes are sent again after this time, as TCP does it. */
+/** Retransmission delay for lost bytes, as in TCP. */
 const RESEND_MS = 200;
-/** A stream breaks if the same message is lost so many times. */
+/** A stream breaks after the same message is lost this many times. */
 const LOSSES_MAX = 300;
-/** These bounds are those of a real server. */
+/** The same limits as a real server. */
 const MESSAGE_BYTES_MAX: number = 2 << 20;
 const CALLS_BYTES_MAX: number = 64 << 20;
 
@@ -36,14 +37,14 @@ export class SimClients {
   readonly #streams = new WeakMap<SimProcess, Set<() => void>>();
   readonly #announces: boolean;
 
-  /** Without `announces`, members do not tell their addresses, so that somebody else can choose them. */
+  /** With `announces` false, members do not advertise their addresses, so that the caller can choose them. */
   constructor(cluster: SimCluster, { announces = true }: { readonly announces?: boolean } = {}) {
     this.#announces = announces;
     this.#cluster = cluster;
     this.#random = cluster.random.split("clients");
   }
 
-  /** Settles as connect() does. All nodes are the client's endpoints, and take it for `caller`. */
+  /** Settles as connect() does. The client uses all nodes as endpoints, and they treat it as `caller`. */
   async connect(options: Omit<ConnectOptions, "endpoints">, caller: Caller = ANONYMOUS): Promise<RemoteClient> {
     const { nodes, scheduler } = this.#cluster;
     const settings = resolveConnectOptions({ ...options, tls: undefined, endpoints: nodes.map(urlOf) });
@@ -64,7 +65,10 @@ export class SimClients {
     return openRemoteClient(settings, { clock: process.clock, random: this.#random.split(name), dial, close: () => {} });
   }
 
-  /** Lets a running member tell its address. That writes to the log, so it waits for the first client. */
+  /**
+   * Makes a running member advertise its address. This writes to the log, so it is deferred until
+   * the first client.
+   */
   serve(node: SimNode): void {
     const { engine, process } = node;
     if (this.names.length === 0 || engine === undefined || process === undefined || this.#streams.has(process)) return;
@@ -118,7 +122,7 @@ export class SimClients {
     return stream;
   }
 
-  /** Returns one direction of a stream. It keeps the order, so a lost message holds up the later ones. */
+  /** Returns one direction of a stream. Delivery is ordered, so a lost message blocks later ones. */
   #lane(from: SimProcess, to: SimProcess, onBroken: () => void): (arrive: () => void) => void {
     const { network, scheduler } = this.#cluster;
     const waiting: (() => void)[] = [];

@@ -1,7 +1,7 @@
 /**
- * A cluster of simulated machines. Each has a clock, a disk and a process that runs the shipped
- * code of node, log, data and client. This class can break them. Its user decides when and how
- * often.
+ * A cluster of simulated machines. Each has a clock, a disk and a process that runs the production
+ * code of the node, log, data and client. This class provides the faults; its user decides when and
+ * how often to inject them.
  */
 import type { Engine, EngineState } from "../../client/engine.ts";
 import { openLocalEngine } from "../../client/opening/local-engine.ts";
@@ -33,14 +33,14 @@ import { SimMachine, SimProcess } from "./sim-process.ts";
 import { SimRandom } from "./sim-random.ts";
 import { SimScheduler } from "./sim-scheduler.ts";
 
-/** Every program in front of a node must have this interface. */
+/** The interface required of any client in front of a node. */
 export interface SimFront {
   readonly state: EngineState;
   isLeader(): boolean;
   close(): Promise<void>;
 }
 
-/** The kind of node in a cluster. By default it has key-value data. */
+/** The kind of node in a cluster. The default is key-value. */
 export interface SimFrontKind<E extends SimFront> {
   readonly state: "user" | undefined;
   resolve(options: EngineOptions): ResolvedOptions;
@@ -53,45 +53,42 @@ const ENGINE: SimFrontKind<Engine> = { state: undefined, resolve: resolveOptions
 export interface SimClusterOptions<E extends SimFront = Engine> {
   readonly seed: number;
   readonly nodes: number;
-  /** So many of the nodes, the last ones, join the cluster of the others. Default: none. */
+  /** How many of the nodes, counted from the end, join the cluster formed by the others. Default: none. */
   readonly joiners?: number;
   readonly engine?: Partial<EngineOptions>;
-  /** Options that an application cannot set. They make much happen in little space. */
+  /** Options that applications cannot set. They make much happen with little data. */
   readonly node?: Partial<NodeOptions>;
   readonly settings?: Partial<EngineSettings>;
-  /** The priorities of the nodes, in their order. Default: 0. */
+  /** Node priorities, in node order. Default: 0. */
   readonly priorities?: readonly number[];
-  /**
-   * How much the rates of the machines' clocks differ. For example, 0.02 means up to two per cent
-   * faster or slower.
-   */
+  /** Maximum drift of the machines' clocks. For example, 0.02 means up to 2% fast or slow. */
   readonly clockDrift?: number;
   readonly segmentBytes?: number;
   readonly kind?: SimFrontKind<E>;
   /** A member whose disk is empty restores this backup before it opens. */
   readonly restored?: LoadedBackup;
-  /** Without observers nothing is checked while the cluster runs. Users' own tests need that. */
+  /** If false, no invariants are checked while the cluster runs, as application tests require. */
   readonly isObserved?: boolean;
 }
 
 /** One machine, and what runs on it. */
 export interface SimNode<E extends SimFront = Engine> {
   readonly name: string;
-  /** It is empty until the node's disk has an identity. Another disk brings another one. */
+  /** Empty until the node's disk has an identity. A new disk brings a new ID. */
   memberId: string;
   readonly machine: SimMachine;
   readonly disk: SimDisk;
-  /** Counts how many times the node was opened. */
+  /** How many times the node has been opened. */
   boot: number;
-  /** Counts how many times its machine has lost power. */
+  /** How many times its machine has lost power. */
   powerLosses: number;
-  /** It is undefined while the machine is down. */
+  /** Undefined while the machine is down. */
   process: SimProcess | undefined;
-  /** It is undefined until the node is open. */
+  /** Undefined until the node is open. */
   engine: E | undefined;
-  /** The reason why the last opening failed. */
+  /** Why the last open failed. */
   openingError: Error | undefined;
-  /** Shows the inside of the running node. */
+  /** Exposes the running node's internal state. */
   look: (() => NodeInside) | undefined;
 }
 
@@ -151,7 +148,7 @@ export class SimCluster<E extends SimFront = Engine> {
     }
   }
 
-  /** The nodes that found the cluster. */
+  /** The initial members, which bootstrap the cluster. */
   get founders(): readonly SimNode<E>[] {
     return this.nodes.slice(0, this.#founders);
   }
@@ -167,7 +164,7 @@ export class SimCluster<E extends SimFront = Engine> {
     return node.look?.();
   }
 
-  /** Starts a process on the node's machine, and begins to open its engine. */
+  /** Starts a process on the node's machine and begins opening its engine. */
   start(node: SimNode<E>): void {
     if (node.process !== undefined) return;
     const process = new SimProcess(node.machine);
@@ -195,7 +192,7 @@ export class SimCluster<E extends SimFront = Engine> {
     });
   }
 
-  /** Cuts the power. Chance decides what survives of everything that was not synced. */
+  /** Cuts the power. Unsynced data survives at random. */
   crash(node: SimNode<E>): void {
     if (node.process === undefined) return;
     this.scheduler.note(`${node.name} loses power`);
@@ -204,7 +201,7 @@ export class SimCluster<E extends SimFront = Engine> {
     node.disk.crash();
   }
 
-  /** Kills the process, as `kill -9` does. The machine goes on, and so does its page cache. */
+  /** Kills the process, like `kill -9`. The machine and its page cache survive. */
   kill(node: SimNode<E>): void {
     if (node.process === undefined) return;
     this.scheduler.note(`${node.name} is killed`);
@@ -213,8 +210,9 @@ export class SimCluster<E extends SimFront = Engine> {
   }
 
   /**
-   * While the node is down, a stranger at its address refuses everybody, and says that its cluster
-   * knows the caller with another data directory. A call without a text removes the stranger.
+   * While the node is down, an impostor at its address rejects every caller, claiming that its
+   * cluster knows the caller with a different data directory. Passing undefined removes the
+   * impostor.
    */
   setStranger(node: SimNode<E>, refusal: string | undefined): void {
     this.scheduler.note(`a stranger ${refusal === undefined ? "leaves" : "answers at"} the address of ${node.name}`);
@@ -234,20 +232,18 @@ export class SimCluster<E extends SimFront = Engine> {
     this.observer?.wiped(node.name);
   }
 
-  /** Returns the identity that the member would have after a loss of power now, or undefined. */
+  /** Returns the identity that the member would have after a power loss now, or undefined. */
   identity(node: SimNode<E>): Identity | undefined {
     const bytes = loadIdentity(node.disk.fileSystem.durableCopy(), DISK_DIRECTORY);
     return bytes === undefined ? undefined : decodeIdentity(bytes);
   }
 
-  /**
-   * Tells whether the member takes part in a cluster, and would still do so after a loss of power.
-   */
+  /** Returns whether the member is active in a cluster, and would still be after a power loss. */
   isActive(node: SimNode<E>): boolean {
     try {
       return this.identity(node)?.phase === "active";
     } catch (error) {
-      // A flipped bit can also hit the identity. Such a member does not open.
+      // A bit flip can also hit the identity, in which case the member does not open.
       if (EngineError.is(error, "CORRUPT")) return false;
       throw error;
     }
@@ -286,7 +282,7 @@ export class SimCluster<E extends SimFront = Engine> {
     const told = this.observer?.open(node.machine, node.memberId);
     return {
       clock: process.clock,
-      // After a loss of power the clock begins again, so earlier readings mean nothing then.
+      // The clock restarts after a power loss, which makes earlier readings meaningless.
       clockOrigin: `${node.name} ${node.powerLosses}`,
       random: this.random.split(`node ${node.name} ${node.boot}`),
       openStorage: async ({ isCorrupt }) => {
@@ -306,7 +302,7 @@ export class SimCluster<E extends SimFront = Engine> {
     };
   }
 
-  /** Does what an operator does with a new directory. */
+  /** Restores into a new directory, as an operator would. */
   async #restore(node: SimNode<E>, process: SimProcess, backup: LoadedBackup): Promise<void> {
     const storage = await openStorage({ port: node.disk.open(process) });
     if (storage.recovered.identity === undefined) {
@@ -333,7 +329,7 @@ export class SimCluster<E extends SimFront = Engine> {
       thread: "inline",
       peer: { listen, insecure: true },
       ...(isFounder ? { bootstrap: this.#bootstrap } : { join: Object.values(this.#bootstrap) }),
-      // A node that founds its cluster alone has nobody to ask for its old place.
+      // A node that bootstraps alone has no peer to ask for its old membership.
       ...(isFounder && Object.keys(this.#bootstrap).length === 1 ? { ifWiped: "refuse" } : {}),
     });
     if (this.#options.restored !== undefined) await this.#restore(node, process, this.#options.restored);

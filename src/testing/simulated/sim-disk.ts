@@ -1,7 +1,7 @@
 /**
- * A machine's disk under virtual time. It is the shipped disk server over a simulated file system.
- * Each request takes a while and is answered later. A crash can come in the middle of a request.
- * Then some of its file calls were made, and everything that was not synced can be lost.
+ * A machine's disk in virtual time: the production disk server on a simulated file system. Each
+ * request completes after a delay. A crash can interrupt a request after some of its file
+ * operations, and anything unsynced may be lost.
  */
 import type { DiskPort, DiskReply, DiskRequest } from "../../storage/thread/disk-protocol.ts";
 import { DiskQueue } from "../../storage/thread/disk-queue.ts";
@@ -12,7 +12,7 @@ import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 import type { TailHost } from "../../storage/log/lent-tail.ts";
 
-/** How long requests take. */
+/** Request latency. */
 export interface DiskSpeed {
   readonly minMs: number;
   readonly maxMs: number;
@@ -20,9 +20,9 @@ export interface DiskSpeed {
 
 export const HEALTHY_DISK: DiskSpeed = { minMs: 0.1, maxMs: 0.5 };
 
-/** The place of a member's data on its machine's disk. */
+/** The member's data directory on its machine's disk. */
 export const DISK_DIRECTORY = "/data";
-/** A crash can come after up to this many more file calls. */
+/** A crash happens after at most this many more file operations. */
 const CRASH_OPERATIONS_MAX = 12;
 const BACKGROUND_MS = 2;
 
@@ -44,14 +44,14 @@ export class SimDisk {
     this.fileSystem = new SimFileSystem({ random: options.random.split("sectors") });
   }
 
-  /** Tells whether a request does not return. It goes on when the disk is released. */
+  /** Whether requests hang. They continue when the disk is released. */
   get isHung(): boolean {
     return this.#isHung;
   }
 
   /**
-   * Returns what a node needs to write in its own thread. Virtual time cannot pass within a call,
-   * so a disk that is slow, hangs or is about to lose its power refuses such writes.
+   * Returns what a node needs for inline appends. Virtual time cannot pass within a call, so a disk
+   * that is slow, hung or about to lose power declines them.
    */
   tailHost(process: SimProcess): TailHost {
     return {
@@ -65,10 +65,7 @@ export class SimDisk {
     this.#isHung = true;
   }
 
-  /**
-   * The next request of this kind begins and does not return, nor does any later one, until the
-   * disk is released.
-   */
+  /** Hangs the next request of this kind, and all later ones, until the disk is released. */
   hangAt(kind: DiskRequest["kind"]): void {
     this.#hangsAt = kind;
   }
@@ -88,8 +85,8 @@ export class SimDisk {
   }
 
   /**
-   * Lets this many more file calls finish. At the next one it calls `lost`, and the machine must
-   * lose its power.
+   * Lets this many more file operations complete. The next one calls `lost`, which must cut the
+   * machine's power.
    */
   losePowerAfter(operations: number, lost: () => void): void {
     this.fileSystem.crashAfterOperations(operations);
@@ -104,7 +101,7 @@ export class SimDisk {
     this.#scheduler.after(0, lost);
   }
 
-  /** Opens a process's way to the disk. The process before it must be dead. */
+  /** Connects a process to the disk. The previous process must be dead. */
   open(process: SimProcess): DiskPort {
     const server = createDiskServer({
       fileSystem: this.fileSystem,
@@ -120,10 +117,7 @@ export class SimDisk {
     return channel;
   }
 
-  /**
-   * The power is lost. The current request is cut short, and chance decides what survives of
-   * everything that was not synced.
-   */
+  /** Simulates power loss. The current request is interrupted, and unsynced data survives at random. */
   crash(): void {
     this.#channel?.cutShort();
     this.#channel = undefined;
@@ -131,7 +125,7 @@ export class SimDisk {
     this.fileSystem.crash();
   }
 
-  /** The process was killed, but the machine runs on. Everything that was written stays. */
+  /** The process was killed but the machine keeps running, so everything written survives. */
   endProcess(): void {
     this.#channel?.cutShort();
     this.#channel = undefined;
@@ -145,7 +139,7 @@ export class SimDisk {
   }
 }
 
-/** The requests of one process, in the order of the shipped queue. */
+/** The requests of one process, ordered by the production queue. */
 class DiskChannel implements DiskPort {
   readonly #disk: SimDisk;
   readonly #process: SimProcess;
@@ -155,7 +149,7 @@ class DiskChannel implements DiskPort {
   #replies: DiskReply[] = [];
   #reply: ((reply: DiskReply) => void) | undefined;
   #isBusy = false;
-  /** A step was due while the disk hung. */
+  /** A step came due while the disk was hung. */
   #isWaiting = false;
   #mayHaveBackground = false;
   #isOver = false;
@@ -184,7 +178,7 @@ class DiskChannel implements DiskPort {
     this.#reply = callback;
   }
 
-  /** Does at once everything that was asked for. No answers are given any more. */
+  /** Runs all pending requests immediately, without delivering their responses. */
   close(): Promise<void> {
     if (!this.#isOver) {
       this.#isOver = true;
@@ -193,7 +187,7 @@ class DiskChannel implements DiskPort {
     return Promise.resolve();
   }
 
-  /** The process or the machine is gone in the middle of a request. */
+  /** The process or the machine died in the middle of a request. */
   cutShort(): void {
     if (this.#isOver) return;
     this.#isOver = true;
@@ -240,7 +234,7 @@ class DiskChannel implements DiskPort {
     if (this.#replies.length > 0) {
       const replies = this.#replies;
       this.#replies = [];
-      // Between the work and its answer there is a moment in which the process can be stopped or
+      // Leave a window between the work and its response in which the process can be paused or
       // killed.
       this.#scheduler.after(this.#random.fraction() * 0.05, () => {
         this.#process.deliver(() => {

@@ -13,7 +13,7 @@ function newDisk(seed = 1): SimFileSystem {
 
 const text = (disk: SimFileSystem, path: string): string => Buffer.from(disk.contents(path)).toString();
 
-test("synced data survive under their synced name", () => {
+test("synced data survives under its synced name", () => {
   const disk = newDisk();
   const file = disk.open("/d/a", "create");
   file.write(Buffer.from("hello"), 0);
@@ -23,7 +23,7 @@ test("synced data survive under their synced name", () => {
   assert.equal(text(disk, "/d/a"), "hello");
 });
 
-test("a synced file whose name was not synced may be gone", () => {
+test("a synced file whose name was not synced may be lost", () => {
   for (const kept of [true, false]) {
     const disk = newDisk();
     const file = disk.open("/d/a", "create");
@@ -34,7 +34,7 @@ test("a synced file whose name was not synced may be gone", () => {
   }
 });
 
-test("each unsynced sector becomes old, new or garbage, independently of the others", () => {
+test("each unsynced sector independently becomes old, new or garbage", () => {
   const disk = newDisk();
   const file = disk.open("/d/a", "create");
   file.write(new Uint8Array(2048).fill(1), 0);
@@ -50,7 +50,7 @@ test("each unsynced sector becomes old, new or garbage, independently of the oth
   assert.ok(bytes.subarray(1536).every((byte) => byte === 2));
 });
 
-test("a write of a part of a sector keeps the rest of it", () => {
+test("a partial sector write preserves the rest of the sector", () => {
   const disk = newDisk();
   const file = disk.open("/d/a", "create");
   file.write(Buffer.from("aaaaaaaaaa"), 508);
@@ -61,7 +61,7 @@ test("a write of a part of a sector keeps the rest of it", () => {
   assert.equal(file.size(), 518);
 });
 
-test("a rename is done completely or not at all", () => {
+test("a rename is atomic", () => {
   const outcomes = new Set<string>();
   for (let seed = 0; seed < 40; seed++) {
     const disk = newDisk(seed);
@@ -86,7 +86,7 @@ test("a rename is done completely or not at all", () => {
   assert.deepEqual([...outcomes].sort(), ["/d/a=new", "/d/a=old,/d/b=new"]);
 });
 
-test("after a failed sync, the new bytes can be read until the power is lost, and a later sync does not save them", () => {
+test("after a failed sync, the new bytes are readable until power is lost, and a later sync does not persist them", () => {
   const disk = newDisk();
   const file = disk.open("/d/a", "create");
   file.write(Buffer.from("old!"), 0);
@@ -106,7 +106,7 @@ test("after a failed sync, the new bytes can be read until the power is lost, an
   assert.equal(text(disk, "/d/a"), "old!");
 });
 
-test("a planned fault affects the call that it describes", () => {
+test("a scheduled fault hits the operation that it describes", () => {
   const disk = newDisk();
   disk.fail({ operation: "write", errno: "ENOSPC", after: 1, times: 2, pathPart: "b" });
   const a = disk.open("/d/a", "create");
@@ -119,7 +119,7 @@ test("a planned fault affects the call that it describes", () => {
   b.write(new Uint8Array(1), 0);
 });
 
-test("a planned crash comes between two operations, and nothing works until the power is back", () => {
+test("a scheduled crash falls between two operations, and nothing works until power is restored", () => {
   const disk = newDisk();
   disk.crashAfterOperations(2);
   const file = disk.open("/d/a", "create");
@@ -145,7 +145,7 @@ test("the same seed makes the same decisions", () => {
   assert.notEqual(outcome(5), outcome(6));
 });
 
-test("a copy is an independent disk, and a durable copy has only synced data", () => {
+test("a clone is an independent disk, and a durable copy has only synced data", () => {
   const disk = newDisk();
   const file = disk.open("/d/a", "create");
   file.write(Buffer.from("one"), 0);

@@ -1,25 +1,21 @@
 /**
- * A simulated disk. It has sectors of 512 bytes. When the power is lost, each sector that was not
- * synced survives or is lost as a whole, independently of the others. Directory entries that
- * were not synced can be lost too. Faults can be planned. The disk decides everything with the
- * Random that it was given.
+ * A simulated file system with 512-byte sectors. On power loss, each unsynced sector survives or is
+ * lost atomically, independently of the others. Unsynced directory entries can be lost too. Faults
+ * can be scheduled, and all choices come from the injected Random.
  *
- * It has no notion of time: the caller simulates how long a call takes. Directories themselves are
- * durable as soon as they are made.
+ * It has no notion of time: the caller simulates latency. Directories themselves are durable as
+ * soon as they are created.
  */
 import { FileError, type FileHandle, type FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
 
 export const SIM_SECTOR_BYTES = 512;
 
-/**
- * The calls that change something, and "read" for all others. Crash points count the changing
- * calls.
- */
+/** The mutating operations, plus "read" for all others. Crash points count only mutating operations. */
 export type SimOperation = "create" | "write" | "dataSync" | "rename" | "remove" | "syncDirectory" | "read";
 
 /**
- * Thrown at a planned crash, and by every call after it until crash() is called. It is no
+ * Thrown at a scheduled crash, and by every later call until crash() is called. It is not a
  * FileError, because nothing may handle it.
  */
 export class SimulatedCrash extends Error {
@@ -29,18 +25,18 @@ export class SimulatedCrash extends Error {
   }
 }
 
-/** Sectors are atomic, so "garbage" is corruption, and only happens if a test chooses it. */
+/** Sector writes are atomic, so "garbage" is corruption, and happens only if a test chooses it. */
 export type SectorFate = "old" | "new" | "garbage";
 
 export interface CrashChoices {
   /**
-   * Decides what happens to one sector that was not synced. `unsynced` numbers all of them in a
-   * fixed order. Default: the Random decides.
+   * Decides the fate of one unsynced sector. `unsynced` numbers all of them in a fixed order.
+   * Default: random.
    */
   sector?(path: string, sector: number, unsynced: number): SectorFate;
   /**
-   * Decides whether a directory operation that was not synced survives. They are numbered in the
-   * order of the calls. Default: the Random decides.
+   * Decides whether an unsynced directory operation survives. They are numbered in call order.
+   * Default: random.
    */
   entry?(operation: "create" | "rename" | "remove", path: string, unsynced: number): boolean;
 }
@@ -48,27 +44,27 @@ export interface CrashChoices {
 export interface SimFault {
   readonly operation: SimOperation;
   readonly errno: "ENOSPC" | "EIO";
-  /** This many such calls succeed first. Default: 0. */
+  /** Number of matching calls that succeed first. Default: 0. */
   readonly after?: number;
-  /** Only calls fail whose path contains this text. */
+  /** Fails only calls whose path contains this text. */
   readonly pathPart?: string;
-  /** This many calls fail. Default: 1. */
+  /** Number of calls that fail. Default: 1. */
   readonly times?: number;
 }
 
 interface Inode {
   /**
-   * These sectors survive a loss of power. Sectors are replaced, never changed in place. So a
-   * sector of zeros, or a copy of the disk, costs nothing.
+   * The sectors that survive a power loss. Sectors are replaced rather than mutated, so zero
+   * sectors and copies of the disk cost nothing.
    */
   durable: (Uint8Array | undefined)[];
   durableBytes: number;
   bytes: number;
-  /** Sectors that were written and not synced yet. */
+  /** Sectors that are written but not yet synced. */
   readonly pending: Map<number, Uint8Array>;
   /**
-   * Sectors that were written before a failed sync. They can be read until the power is lost, but
-   * never reach the disk, because Linux marks such pages as clean.
+   * Sectors written before a failed sync. They stay readable until power is lost but never reach
+   * the disk, because Linux marks such pages clean.
    */
   readonly phantom: Map<number, Uint8Array>;
 }
@@ -97,8 +93,8 @@ export class SimFileSystem implements FileSystem {
   #off = false;
   #boot = 0;
   /**
-   * The number of sectors that the disk has. A longer write gets ENOSPC after the part that fitted.
-   * A write to sectors that the file has already always succeeds.
+   * Disk capacity in sectors. A write beyond it fails with ENOSPC after writing the part that fits.
+   * Overwriting sectors that a file already has always succeeds.
    */
   #capacity = Infinity;
   readonly #counts: Record<SimOperation, number> = {
@@ -162,7 +158,7 @@ export class SimFileSystem implements FileSystem {
     this.#unsyncedOperations.push({ kind: "rename", from, path: to, inode });
   }
 
-  /** Like the creation of a directory, this is durable at once. */
+  /** Immediately durable, like creating a directory. */
   #renameDirectory(from: string, to: string): void {
     const moved = (path: string): string => (`${path}/`.startsWith(`${from}/`) ? to + path.slice(from.length) : path);
     const rekey = (entries: Map<string, Inode>): Map<string, Inode> =>
@@ -185,8 +181,8 @@ export class SimFileSystem implements FileSystem {
   }
 
   /**
-   * One call removes many entries. After a crash, each of them may be back or gone. If one is back,
-   * its directory is back too.
+   * One call removes many entries, each of which may or may not reappear after a crash. If one
+   * does, so does its directory.
    */
   removeDirectory(path: string): void {
     this.#begin("remove", path);
@@ -210,25 +206,19 @@ export class SimFileSystem implements FileSystem {
     this.#unsyncedOperations = left;
   }
   /**
-   * Makes the calls fail that `fault` describes. Several faults may be planned, and each counts for
-   * itself.
+   * Schedules the calls described by `fault` to fail. Several faults may be scheduled, and each
+   * keeps its own count.
    */
   fail(fault: SimFault): void {
     this.#faults.push({ fault, skip: fault.after ?? 0, left: fault.times ?? 1 });
   }
 
-  /**
-   * Gives the disk room for this many more bytes from now on. Undefined means that there is no
-   * limit.
-   */
+  /** Limits the disk to this many more bytes. Undefined removes the limit. */
   limit(freeBytes: number | undefined): void {
     this.#capacity = freeBytes === undefined ? Infinity : this.#usedSectors() + Math.floor(freeBytes / SIM_SECTOR_BYTES);
   }
 
-  /**
-   * Ends all planned faults, and gives the disk room for everything. What a failed sync has lost
-   * stays lost.
-   */
+  /** Cancels all scheduled faults and removes the capacity limit. Data lost to a failed sync stays lost. */
   clearFaults(): void {
     this.#faults = [];
     this.#capacity = Infinity;
@@ -236,16 +226,14 @@ export class SimFileSystem implements FileSystem {
   }
 
   /**
-   * Lets `count` more changing calls finish, and throws SimulatedCrash at the next one. Then call
-   * crash().
+   * Lets `count` more mutating calls complete, and throws SimulatedCrash at the next one. Call
+   * crash() afterward.
    */
   crashAfterOperations(count: number): void {
     this.#operationsLeft = count;
   }
 
-  /**
-   * The power is lost and comes back. Earlier handles are dead, and planned faults are forgotten.
-   */
+  /** Simulates a power cycle. Open handles become invalid, and scheduled faults are cleared. */
   crash(choices: CrashChoices = {}): void {
     let counted = 0;
     for (const operation of this.#unsyncedOperations) {
@@ -267,8 +255,8 @@ export class SimFileSystem implements FileSystem {
   }
 
   /**
-   * The process ends, but not the machine. Earlier handles are dead, and everything that was
-   * written can still be read.
+   * Simulates process exit without a reboot. Open handles become invalid, and everything written
+   * stays readable.
    */
   endProcess(): void {
     this.#off = false;
@@ -276,7 +264,7 @@ export class SimFileSystem implements FileSystem {
     this.#boot++;
   }
 
-  /** Changes one bit of a file, on the disk and in memory. */
+  /** Flips one bit of a file, both on disk and in memory. */
   flipBit(path: string, offset: number, bit: number): void {
     const inode = this.#inode(path);
     const sector = Math.floor(offset / SIM_SECTOR_BYTES);
@@ -301,7 +289,7 @@ export class SimFileSystem implements FileSystem {
     inode.durable[sector] = this.#garbage();
   }
 
-  /** Cuts a file to its first `bytes`. The change is durable at once. */
+  /** Truncates a file to `bytes`. Immediately durable. */
   truncate(path: string, bytes: number): void {
     const content = this.contents(path).slice(0, bytes);
     const inode = this.#inode(path);
@@ -316,7 +304,7 @@ export class SimFileSystem implements FileSystem {
     inode.bytes = inode.durableBytes = content.byteLength;
   }
 
-  /** Replaces the disk by a new, empty one. */
+  /** Replaces the disk with a new, empty one. */
   wipe(): void {
     this.#directories.clear();
     this.#entries.clear();
@@ -324,7 +312,7 @@ export class SimFileSystem implements FileSystem {
     this.#unsyncedOperations = [];
     this.#boot++;
   }
-  /** Puts the content of another disk into this one, as when a volume is restored. */
+  /** Replaces the contents with those of another disk, like restoring a volume. */
   restore(other: SimFileSystem): void {
     this.wipe();
     const copy = other.clone();
@@ -357,16 +345,13 @@ export class SimFileSystem implements FileSystem {
     return this.#counts;
   }
 
-  /** Returns the number of changing calls so far. crashAfterOperations() counts on from it. */
+  /** Returns the number of mutating calls so far. crashAfterOperations() counts from here. */
   get operations(): number {
     const { read: _, ...changing } = this.#counts;
     return Object.values(changing).reduce((sum, count) => sum + count, 0);
   }
 
-  /**
-   * Returns a second disk with the same content, including writes that were not synced. The two are
-   * independent. Faults are not copied.
-   */
+  /** Returns an independent copy of the disk, including unsynced writes but not faults. */
   clone(random: Random = this.#random): SimFileSystem {
     const copy = new SimFileSystem({ random });
     const copies = new Map<Inode, Inode>();
@@ -393,10 +378,7 @@ export class SimFileSystem implements FileSystem {
     return copy;
   }
 
-  /**
-   * Returns a disk with everything that is certain to survive a loss of power now. This disk is not
-   * changed.
-   */
+  /** Returns a copy with only what is certain to survive a power loss now. */
   durableCopy(): SimFileSystem {
     const copy = this.clone();
     copy.crash({ sector: () => "old", entry: () => false });
@@ -439,8 +421,8 @@ export class SimFileSystem implements FileSystem {
   }
 
   /**
-   * Returns the part of the bytes that the disk has room for. Files have no holes, so everything
-   * within a file's length has its sectors already.
+   * Returns the prefix of the bytes that fits on the disk. Files have no holes, so everything
+   * within a file's length is already allocated.
    */
   #fitting(inode: Inode, bytes: Uint8Array, position: number): Uint8Array {
     if (this.#capacity === Infinity) return bytes;
@@ -468,8 +450,8 @@ export class SimFileSystem implements FileSystem {
         return readInode(inode, into, position);
       },
       write: (bytes, position) => {
-        // The power may be lost in the middle of a write. Its sectors exist by then, so that some
-        // of them can be lost.
+        // Power may be lost in the middle of a write. Apply it first, so that only some of its
+        // sectors may be lost.
         if (mode === "read") throw new FileError({ operation: "write", path, errno: "EBADF" });
         const losesPower = !this.#off && boot === this.#boot && open && this.#operationsLeft <= 0;
         if (losesPower) writeInode(inode, bytes, position);
@@ -498,7 +480,7 @@ export class SimFileSystem implements FileSystem {
           inode.phantom.delete(sector);
         }
         inode.pending.clear();
-        // If only lost sectors reach a length, the file on the disk is shorter.
+        // If only lost sectors extend the file to this length, the file on disk is shorter.
         let bytes = inode.bytes;
         if (inode.phantom.size > 0)
           bytes = Math.min(bytes, Math.max(inode.durableBytes, inode.durable.length * SIM_SECTOR_BYTES));
@@ -588,7 +570,7 @@ function writeInode(inode: Inode, bytes: Uint8Array, position: number): void {
   inode.bytes = Math.max(inode.bytes, position + bytes.byteLength);
 }
 
-/** The change is durable at once. */
+/** Immediately durable. */
 function cutInode(inode: Inode, bytes: number): void {
   const sectors = sectorsOf(bytes);
   for (const unsynced of [inode.pending, inode.phantom])
@@ -598,7 +580,10 @@ function cutInode(inode: Inode, bytes: number): void {
   inode.durableBytes = Math.min(inode.durableBytes, bytes);
 }
 
-/** Takes at most one sector. A native comparison, because preallocating segments dominates the crash tests. */
+/**
+ * Accepts at most one sector. Uses a native comparison, because preallocating segments dominates
+ * the crash tests.
+ */
 function isZero(bytes: Uint8Array): boolean {
   return Buffer.compare(bytes, bytes.byteLength === SIM_SECTOR_BYTES ? ZEROS : ZEROS.subarray(0, bytes.byteLength)) === 0;
 }

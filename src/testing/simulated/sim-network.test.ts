@@ -60,7 +60,7 @@ const world = (seed = 1): { readonly scheduler: SimScheduler; readonly network: 
 
 const text = (words: string): readonly Uint8Array[] => [Buffer.from(words)];
 
-test("frames arrive complete and in the order of their lane, and the receiver owns them", async () => {
+test("frames arrive intact and in order per lane, and the receiver owns them", async () => {
   const { scheduler, open } = world();
   const a = open("a");
   const b = open("b");
@@ -82,7 +82,7 @@ test("frames arrive complete and in the order of their lane, and the receiver ow
   assert.equal(a.transport.pendingBytes("b", "bulk"), 0);
 });
 
-test("a buffer that is changed before it was sent is found", async () => {
+test("a buffer modified before it is sent is detected", async () => {
   const { scheduler, open } = world();
   const a = open("a");
   open("b");
@@ -117,7 +117,7 @@ test("a cut affects one direction, a partition affects both, and healing ends bo
   assert.equal(a.told.length, 2);
 });
 
-test("frames are lost, repeated and reordered at about the rates that were set", async () => {
+test("frames are lost, duplicated and reordered at about the configured rates", async () => {
   const { scheduler, network, open } = world(3);
   const a = open("a");
   const b = open("b");
@@ -131,7 +131,7 @@ test("frames are lost, repeated and reordered at about the rates that were set",
   assert.ok(numbers.some((number, at) => at > 0 && number < (numbers[at - 1] as number)));
 });
 
-test("a link to a dead process goes down and loses its frames, and the next process at that address is reached", async () => {
+test("a connection to a dead process goes down and loses its frames, and the next process at that address is reached", async () => {
   const { scheduler, open } = world();
   const a = open("a");
   const b = open("b");
@@ -149,7 +149,7 @@ test("a link to a dead process goes down and loses its frames, and the next proc
   assert.deepEqual(again.told, ["a bulk hello"]);
 });
 
-test("a member that comes back is dialled as soon as it dials, even if nobody knew that it was gone", async () => {
+test("a returning member is dialed as soon as it dials, even if its absence went unnoticed", async () => {
   for (let seed = 1; seed <= 20; seed++) {
     for (const awayMs of [0, 60_000]) {
       const { scheduler, open } = world(seed);
@@ -168,7 +168,7 @@ test("a member that comes back is dialled as soon as it dials, even if nobody kn
   }
 });
 
-test("either side can refuse the other, and the other side gets the reason", async () => {
+test("either side can reject the other, which receives the reason", async () => {
   const { scheduler, open } = world();
   const a = open("a");
   const b = open("b");
@@ -182,7 +182,7 @@ test("either side can refuse the other, and the other side gets the reason", asy
   assert.deepEqual(b.told, ["refused a: nor you"]);
 });
 
-test("frames wait for a stopped receiver, and a reset loses the frames that are under way", async () => {
+test("frames wait for a stopped receiver, and a reset loses in-flight frames", async () => {
   const { scheduler, network, open } = world();
   const a = open("a");
   const b = open("b");

@@ -1,14 +1,14 @@
 /**
- * Links between simulated members. A member sends to a peer over a link that it has dialled itself,
- * as the real transport does. So each direction begins and fails by itself. A member that waits
- * before it dials again does so at once when the other side has dialled.
+ * Simulated peer connections. As in the real transport, a member sends to a peer over a connection
+ * that it dialed itself, so each direction starts and fails independently. A member that is backing
+ * off redials immediately when the other side dials it.
  *
- * Bytes are copied when they are sent. Later the sender's bytes are compared with the copy, so that
- * a buffer that is used again too early is found.
+ * Bytes are copied on send and later compared with the sender's buffer, to detect premature buffer
+ * reuse.
  *
- * The frames of a lane arrive in order, unless reordering is on. Losing, repeating and reordering
- * single frames is harsher than TCP. Raft can live with it, and so must everything else that is
- * sent here. Bandwidth is not simulated.
+ * A lane's frames arrive in order unless reordering is enabled. Dropping, duplicating and
+ * reordering individual frames is harsher than TCP. Raft tolerates it, and so must everything else
+ * that is sent here. Bandwidth is not simulated.
  */
 import { EngineError } from "../../errors.ts";
 import type { Hello, Lane, PeerAddress, Transport, TransportEvents } from "../../transport/transport.ts";
@@ -16,20 +16,20 @@ import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
 
-/** Says what happens to the frames in one direction between two members. */
+/** Faults for the frames in one direction between two members. */
 export interface LinkFaults {
   readonly delayMinMs: number;
   readonly delayMaxMs: number;
   readonly lossRate: number;
   readonly duplicateRate: number;
-  /** The share of frames that others can overtake, by up to reorderMs. */
+  /** Fraction of frames that others can overtake, by up to reorderMs. */
   readonly reorderRate: number;
   readonly reorderMs: number;
   /** Nothing arrives. */
   readonly cut: boolean;
 }
 
-/** A local network on a good day. */
+/** A healthy local network. */
 export const HEALTHY_LINK: LinkFaults = {
   delayMinMs: 0.1,
   delayMaxMs: 0.6,
@@ -40,7 +40,7 @@ export const HEALTHY_LINK: LinkFaults = {
   cut: false,
 };
 
-/** Counts what has happened to frames and links. */
+/** Counters for frames and connections. */
 export interface NetworkCounts {
   sent: number;
   lost: number;
@@ -50,25 +50,23 @@ export interface NetworkCounts {
 }
 
 /**
- * How many bytes can be under way on a lane before send() refuses more. These are the bounds of the
- * real transport.
+ * Bytes that can be in flight on a lane before send() rejects more. The real transport has the same
+ * limits.
  */
 const PENDING_BYTES_MAX: Readonly<Record<Lane, number>> = { urgent: 1 << 20, bulk: 16 << 20, snapshot: 4 << 20 };
 const REDIAL_MIN_MS = 50;
 const REDIAL_MAX_MS = 2_000;
 const REDIAL_REFUSED_MS = 5_000;
-/** After this time a sender learns that the other process is gone, or that its link was reset. */
+/** Delay before a sender learns that the other process is gone, or that its connection was reset. */
 const RESET_DELAY_MS = 5;
-/** After this time somebody who has asked gives up. */
+/** Timeout for ask(). */
 const ASK_TIMEOUT_MS = 5_000;
-/** After this time a sender learns that the other machine has vanished. */
+/** Delay before a sender learns that the other machine has vanished. */
 const SILENCE_MS = 10_000;
 
 export class SimNetwork {
   readonly counts: NetworkCounts = { sent: 0, lost: 0, duplicated: 0, reordered: 0, resets: 0 };
-  /**
-   * Called with every frame when it is sent, before any fault. The observer may not keep the frame.
-   */
+  /** Called with every frame as it is sent, before any fault. The observer must not retain the frame. */
   observe: ((from: Hello, to: string, lane: Lane, frame: Uint8Array) => void) | undefined;
   readonly #scheduler: SimScheduler;
   readonly #random: SimRandom;
@@ -83,10 +81,7 @@ export class SimNetwork {
     this.#faults = options.faults ?? HEALTHY_LINK;
   }
 
-  /**
-   * Opens a process's end of the network, at `address`. An earlier one there must be dead or
-   * closed.
-   */
+  /** Opens a process's endpoint at `address`. Any earlier endpoint there must be dead or closed. */
   open(options: {
     readonly process: SimProcess;
     readonly address: string;
@@ -98,12 +93,12 @@ export class SimNetwork {
     return endpoint;
   }
 
-  /** Sets the faults of all links that have none of their own. */
+  /** Sets the default faults, for connections that have none of their own. */
   setFaults(faults: LinkFaults): void {
     this.#faults = faults;
   }
 
-  /** Sets the faults of one direction, by the names of the machines. Undefined removes them. */
+  /** Sets the faults for one direction, by machine name. Undefined removes them. */
   setLinkFaults(from: string, to: string, faults: LinkFaults | undefined): void {
     const name = `${from}>${to}`;
     if (faults === undefined) this.#linkFaults.delete(name);
@@ -115,8 +110,8 @@ export class SimNetwork {
   }
 
   /**
-   * Divides the network. Members of one group reach each other and nobody else. A name that is left
-   * out is alone. Earlier cuts are replaced.
+   * Partitions the network so that members can reach only their own group. A name that is omitted
+   * is isolated. Replaces earlier cuts.
    */
   partition(names: readonly string[], groups: readonly (readonly string[])[]): void {
     for (const from of names) {
@@ -128,7 +123,7 @@ export class SimNetwork {
     }
   }
 
-  /** Ends all faults of the network. */
+  /** Clears all network faults. */
   heal(): void {
     this.#faults = HEALTHY_LINK;
     this.#linkFaults.clear();
@@ -136,8 +131,8 @@ export class SimNetwork {
   }
 
   /**
-   * While the member's process is down, a stranger answers at its address. Undefined removes the
-   * stranger.
+   * Makes an impostor respond at a member's address while its process is down. Undefined removes
+   * the impostor.
    */
   setStranger(address: string, stranger: Stranger | undefined): void {
     if (stranger === undefined) this.#strangers.delete(address);
@@ -150,8 +145,8 @@ export class SimNetwork {
   }
 
   /**
-   * Breaks the links from one machine to another. Everything under way is lost, and both dial
-   * again.
+   * Resets the connections from one machine to another. Everything in flight is lost, and both
+   * sides redial.
    */
   reset(from: string, to: string): void {
     for (const endpoint of this.#endpoints.values()) {
@@ -165,27 +160,27 @@ export class SimNetwork {
   }
 }
 
-/** Somebody who answers at the address of a member that is down. */
+/** An impostor that responds at the address of a member that is down. */
 export interface Stranger {
-  /** The reason that it gives to everybody who dials. */
+  /** The rejection reason that it gives to every dialer. */
   readonly refusal: string;
-  /** Its answer to every question. */
+  /** Its response to every request. */
   readonly answer: Uint8Array;
 }
 
 interface SimLink {
   readonly peer: PeerAddress;
   state: "down" | "waiting" | "dialling" | "up";
-  /** Counts the lives of the link. What was sent in an earlier life never arrives. */
+  /** The connection's generation. Frames sent in an earlier generation never arrive. */
   life: number;
   redialMs: number;
-  /** The other side has called during this dial, so it is dialled again soon if it refuses. */
+  /** The peer dialed us during this dial, so a rejection is retried soon. */
   wasCalled: boolean;
   remote: SimEndpoint | undefined;
-  /** Belongs to the process to which the link leads. */
+  /** The boot ID of the remote process. */
   bootId: number;
   readonly pendingBytes: Record<Lane, number>;
-  /** When the last frame of each lane arrives. The next one does not overtake it. */
+  /** Arrival time of each lane's last frame, which the next one does not overtake. */
   readonly arrival: Record<Lane, number>;
 }
 
@@ -200,7 +195,7 @@ export class SimEndpoint implements Transport {
   readonly #hello: () => Hello;
   readonly #events: TransportEvents;
   #links = new Map<string, SimLink>();
-  /** Callbacks of the members that have a link to this end. */
+  /** Callbacks of the members that are connected to this endpoint. */
   readonly #onGone: (() => void)[] = [];
   #closed = false;
 
@@ -293,9 +288,7 @@ export class SimEndpoint implements Transport {
 
   flush(): void {}
 
-  /**
-   * The answer comes later, unless one of the two ends, the network is cut, or the connection breaks.
-   */
+  /** The response arrives later, unless either side exits, the network is cut, or the connection breaks. */
   ask(address: string, question: Uint8Array): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       const fail = (): void => reject(new EngineError("UNAVAILABLE", "no answer", { reason: "noEndpoint" }));
@@ -303,7 +296,7 @@ export class SimEndpoint implements Transport {
       const stranger = remote?.isOpen === true ? undefined : this.#network.strangerAt(address);
       if (stranger !== undefined) return this.#later(this.#delay(), () => resolve(stranger.answer));
       if (remote === undefined) return this.#later(this.#delay(), fail);
-      // The other process may be stopped, or may end before it answers.
+      // The other process may be paused, or may exit before it responds.
       this.#later(ASK_TIMEOUT_MS, fail);
       const isThere = (): boolean => remote.isOpen && this.#passes(remote) && !this.#isBroken(remote);
       this.#later(this.#delayOfQuestion(remote), () => {
@@ -317,13 +310,13 @@ export class SimEndpoint implements Transport {
     });
   }
 
-  /** A network that loses frames also breaks connections. */
+  /** A network that drops frames also breaks connections. */
   #isBroken(remote: SimEndpoint): boolean {
     const { lossRate } = this.#network.linkFaults(this.machineName, remote.machineName);
     return lossRate > 0 && this.#random.chance(lossRate);
   }
 
-  /** Each question has a connection of its own, so questions and answers overtake each other. */
+  /** Each request has its own connection, so requests and responses can be reordered. */
   #delayOfQuestion(remote: SimEndpoint): number {
     const { delayMinMs, delayMaxMs, reorderRate, reorderMs } = this.#network.linkFaults(this.machineName, remote.machineName);
     const isLate = reorderRate > 0 && this.#random.chance(reorderRate);
@@ -368,7 +361,7 @@ export class SimEndpoint implements Transport {
     this.#scheduler.at(arrival, () => {
       if (isCounted) link.pendingBytes[lane] -= bytes.byteLength;
       if (isLost || link.life !== life || !remote.isOpen) return;
-      // A cut that began while the frame was under way stops it too.
+      // A cut that began while the frame was in flight drops it too.
       if (this.#network.linkFaults(this.machineName, remote.machineName).cut) {
         this.#network.counts.lost++;
         return;
@@ -393,7 +386,7 @@ export class SimEndpoint implements Transport {
     });
   }
 
-  /** The other side has dialled, and was let in. */
+  /** The peer has dialed and was admitted. */
   #onAccepted({ memberId, bootId }: Hello): void {
     const link = this.#links.get(memberId);
     if (link === undefined) return;
@@ -403,7 +396,7 @@ export class SimEndpoint implements Transport {
     if (isStale) this.#events.onDown(memberId, "the other side has restarted");
   }
 
-  /** The answer of the other side takes another event, and its process must run to give it. */
+  /** The peer's response takes another event, and requires its process to be running. */
   #dial(link: SimLink): void {
     const life = link.life;
     link.state = "dialling";
@@ -433,8 +426,8 @@ export class SimEndpoint implements Transport {
         });
       });
     });
-    // A member that gets no answer gives up and dials again. The other process may be stopped, for
-    // example.
+    // Without a response, for example because the other process is paused, the member times out and
+    // redials.
     this.#scheduler.after(5_000, () => {
       if (link.life === life && link.state === "dialling" && this.isOpen) this.#redial(link);
     });
@@ -463,8 +456,8 @@ export class SimEndpoint implements Transport {
   }
 
   /**
-   * Notices that the other side is gone. That is soon if its machine still answers, and late if the
-   * machine has vanished.
+   * Detects that the peer is gone: quickly if its machine still responds, and slowly if the machine
+   * has vanished.
    */
   #watchRemote(link: SimLink): void {
     const life = link.life;

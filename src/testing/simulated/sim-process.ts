@@ -1,29 +1,29 @@
 /**
- * A machine with its two clocks, and a process on it. Everything that reaches a process comes
- * through deliver(): timers, frames and answers of its disk. So a paused process finds all of it
- * waiting when it goes on, and a killed one hears nothing more.
+ * A simulated machine with its two clocks, and a process on it. All input to a process (timers,
+ * frames and disk responses) goes through deliver(), so a paused process finds it queued when it
+ * resumes, and a killed one receives nothing more.
  *
- *   paused     by SIGSTOP, a debugger or a long garbage collection. Nothing runs, and both clocks
- *              go on.
- *   suspended  together with the whole machine. Nothing runs, the monotonic clock stands still, and
- *              the wall clock goes on.
+ *   paused     by SIGSTOP, a debugger or a long GC pause. Nothing runs, and both clocks
+ *              keep running.
+ *   suspended  together with the whole machine. Nothing runs, the monotonic clock stops,
+ *              and the wall clock keeps running.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
 import type { SimEvent, SimScheduler } from "./sim-scheduler.ts";
 import type { SimRandom } from "./sim-random.ts";
 
-/** The wall clocks of all simulations begin at 2025-01-01. */
+/** The wall clocks of all simulations start at 2025-01-01. */
 export const WALL_EPOCH_MS = 1_735_689_600_000;
 
 export class SimMachine {
   readonly name: string;
   readonly scheduler: SimScheduler;
   /**
-   * How fast the monotonic clock runs. For example, 1.02 gains two per cent. It must be set before
-   * anything reads the clock.
+   * Rate of the monotonic clock. For example, 1.02 runs 2% fast. Must be set before the clock is
+   * first read.
    */
   readonly rate: number;
-  /** How far the wall clock is off. A change of it is a jump. */
+  /** Offset of the wall clock. Changing it makes the clock jump. */
   wallOffsetMs = 0;
   /** How many times the machine was suspended. */
   sleeps = 0;
@@ -57,7 +57,7 @@ export class SimMachine {
     return Math.floor(WALL_EPOCH_MS + this.scheduler.now + this.wallOffsetMs);
   }
 
-  /** Returns the time as now() does, but goes on while the machine is suspended. */
+  /** Like now(), but keeps running while the machine is suspended. */
   elapsedNow(): number {
     const sleepingMs = this.#suspendedAt === undefined ? 0 : this.scheduler.now - this.#suspendedAt;
     return this.now() + this.#sleptMs + sleepingMs;
@@ -84,30 +84,27 @@ export class SimMachine {
 const HELD_MAX = 40_000;
 
 /**
- * The kinds of events that can wait for a process. An event loop takes events of different kinds in
- * no fixed order, and so do several threads.
+ * The kinds of events that can be queued for a process. Neither an event loop nor multiple threads
+ * process different kinds in a fixed order.
  */
 type HeldKind = "input" | "timer" | "deferred" | "application";
 const HELD_KINDS: readonly HeldKind[] = ["input", "timer", "deferred", "application"];
-/** How long a process can take over one waiting event, when it goes on in a random order. */
+/** Maximum time spent per queued event while a process catches up in random order. */
 const CATCH_UP_MS_MAX = 0.2;
 
 export class SimProcess {
   readonly machine: SimMachine;
-  /** The clock of the node. */
+  /** The node's clock. */
   readonly clock: Clock;
   /**
-   * The clock of the code that calls the node. That code runs in a thread of its own, so it has no
-   * fixed order with the node.
+   * The clock of the application that calls the node. It runs in its own thread, so it is not
+   * ordered relative to the node.
    */
   readonly applicationClock: Clock;
   alive = true;
   #paused = false;
   #pausesAtDefer = false;
-  /**
-   * In the order of arrival. While the process catches up in a random order, it takes from them by
-   * kind.
-   */
+  /** In arrival order. While the process catches up in random order, it dequeues by kind. */
   readonly #held: { readonly kind: HeldKind; readonly run: () => void }[] = [];
   #order: { readonly random: SimRandom; readonly preferred: readonly HeldKind[] } | undefined;
   readonly #killed: (() => void)[] = [];
@@ -118,7 +115,7 @@ export class SimProcess {
     this.applicationClock = new ProcessClock(this, { timer: "application", deferred: "application" });
   }
 
-  /** Tells whether code of the process can run now. */
+  /** Whether the process's code can run now. */
   get isRunning(): boolean {
     return this.alive && !this.#paused && !this.machine.isSuspended;
   }
@@ -128,8 +125,8 @@ export class SimProcess {
   }
 
   /**
-   * Runs `run` in the process: now, or when it goes on. It never runs if the process is dead. Must
-   * be called from within an event.
+   * Runs `run` in the process, now or when it resumes, and never if it is dead. Must be called from
+   * within an event.
    */
   deliver(run: () => void, kind: HeldKind = "input"): void {
     if (!this.alive) return;
@@ -146,10 +143,7 @@ export class SimProcess {
     this.#paused = true;
   }
 
-  /**
-   * Pauses the process when it next defers something. So it stops between a turn and the one that
-   * follows.
-   */
+  /** Pauses the process at its next defer, so that it stops between two iterations. */
   pauseAtDefer(): void {
     this.#pausesAtDefer = true;
   }
@@ -162,9 +156,9 @@ export class SimProcess {
   }
 
   /**
-   * Goes on after a pause. Everything that waited runs in the order in which it came, each in an
-   * event of its own. With `random`, the order is one that an event loop could take: within a kind
-   * it is kept, and between the kinds it is random.
+   * Resumes after a pause, running each queued event separately in arrival order. With `random`,
+   * uses an order that an event loop could produce: preserved within a kind, and random across
+   * kinds.
    */
   resume(random?: SimRandom): void {
     this.#paused = false;
@@ -177,7 +171,7 @@ export class SimProcess {
     this.#catchUp(random);
   }
 
-  /** Ends the process where it stands. None of its code runs any more. */
+  /** Kills the process immediately. None of its code runs again. */
   kill(): void {
     if (!this.alive) return;
     this.alive = false;
@@ -185,7 +179,7 @@ export class SimProcess {
     for (const killed of this.#killed.splice(0)) killed();
   }
 
-  /** Calls back when the process was killed. The callback is not code of the process. */
+  /** Calls back when the process is killed. The callback runs outside the process. */
   onKill(killed: () => void): void {
     this.#killed.push(killed);
   }
@@ -206,7 +200,7 @@ export class SimProcess {
     held?.run();
   }
 
-  /** Returns which waiting event comes next, or -1 if a moment passes first. */
+  /** Returns the index of the next queued event to run, or -1 to let a moment pass first. */
   #next(): number {
     if (this.#order === undefined) return 0;
     const { random, preferred } = this.#order;
@@ -255,7 +249,7 @@ class ProcessClock implements Clock {
   }
 }
 
-/** A timer on a machine's monotonic clock. It does not fall due while that clock stands still. */
+/** A timer on a machine's monotonic clock. It does not come due while that clock is stopped. */
 class ProcessTimer implements Timer {
   readonly #process: SimProcess;
   readonly #kind: HeldKind;
@@ -267,7 +261,7 @@ class ProcessTimer implements Timer {
   constructor(process: SimProcess, kind: HeldKind, delayMs: number, run: () => void) {
     this.#process = process;
     this.#kind = kind;
-    // A timer of setTimeout never fires in the same turn. It treats NaN and negative delays as 0.
+    // setTimeout never fires in the same event-loop tick, and treats NaN and negative delays as 0.
     this.#deadline = process.machine.now() + (delayMs > 0 ? delayMs : 0);
     this.#run = run;
     this.#arm();
@@ -286,7 +280,7 @@ class ProcessTimer implements Timer {
 
   #fall(): void {
     const { machine } = this.#process;
-    // The machine has slept or sleeps now, so its clock is behind the scheduler's.
+    // The machine was or is suspended, so its clock is behind the scheduler's.
     const isEarly = machine.now() < this.#deadline;
     if (isEarly && !machine.isSuspended) this.#arm();
     else if (isEarly) this.#process.deliver(() => this.#arm(), this.#kind);

@@ -1,11 +1,11 @@
 /**
- * The simulator's only source of chance: small generators with a seed (sfc32). Each concern has a
- * generator of its own. So one more draw in one of them, for a new fault or another client, does
- * not change what the others draw.
+ * The simulator's only source of randomness: small seeded generators (sfc32). Each concern has its
+ * own generator, so an extra draw in one, for a new fault or another client, does not affect the
+ * others.
  */
 import type { Random } from "../../host/random.ts";
 
-/** FNV-1a over the UTF-16 units of a text, beginning with `basis`. */
+/** FNV-1a over a string's UTF-16 code units, starting from `basis`. */
 export function hashText(text: string, basis: number = 0x811c9dc5): number {
   let hash = basis;
   for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);
@@ -28,10 +28,7 @@ export class SimRandom implements Random {
     for (let round = 0; round < 12; round++) this.uint32();
   }
 
-  /**
-   * Returns a generator for one concern. The same seed and label always give the same generator,
-   * whatever this one has drawn before.
-   */
+  /** Derives a generator for one concern. It depends only on the seed and the label, not on earlier draws. */
   split(label: string): SimRandom {
     return new SimRandom(hashText(label, (this.#seed ^ 0x5bd1e995) >>> 0) * 1048576 + (hashText(label) & 0xfffff));
   }

@@ -6,7 +6,7 @@ import { SimScheduler } from "./sim-scheduler.ts";
 
 const never = (): boolean => false;
 
-test("events run in the order of their times, and events of the same time in the order in which they were added", async () => {
+test("events run in time order, with ties in insertion order", async () => {
   const scheduler = new SimScheduler();
   const random = new SimRandom(7);
   const times = Array.from({ length: 500 }, () => random.below(40));
@@ -19,7 +19,7 @@ test("events run in the order of their times, and events of the same time in the
   assert.deepEqual(ran, sorted);
 });
 
-test("all promises that an event has settled run before the next event begins", async () => {
+test("all promises settled by an event run before the next event", async () => {
   const scheduler = new SimScheduler();
   const order: string[] = [];
   const chain = async (): Promise<void> => {
@@ -33,7 +33,7 @@ test("all promises that an event has settled run before the next event begins", 
   assert.deepEqual(order, ["chain ran out", "after", "second event", "after"]);
 });
 
-test("a cancelled event does not run, and what an event throws ends the run", async () => {
+test("a canceled event does not run, and an event that throws ends the run", async () => {
   const scheduler = new SimScheduler();
   scheduler.at(1, () => assert.fail("it was cancelled")).cancel();
   scheduler.at(2, () => {
@@ -44,7 +44,7 @@ test("a cancelled event does not run, and what an event throws ends the run", as
   assert.equal(scheduler.now, 7);
 });
 
-test("equal runs have equal traces, and another order of events has another trace", async () => {
+test("identical runs have identical traces, and a different event order has a different trace", async () => {
   const trace = async (delays: readonly number[]): Promise<number> => {
     const scheduler = new SimScheduler();
     for (const [label, delay] of delays.entries()) scheduler.after(delay, () => {}, label);
@@ -55,7 +55,7 @@ test("equal runs have equal traces, and another order of events has another trac
   assert.notEqual(await trace([1, 2, 3]), await trace([2, 1, 3]));
 });
 
-test("a timer follows its machine's clock, which can drift, and stands still while the machine sleeps", async () => {
+test("a timer follows its machine's clock, which can drift and stops while the machine is suspended", async () => {
   const scheduler = new SimScheduler();
   const machine = new SimMachine({ name: "m", scheduler, rate: 2 });
   const process = new SimProcess(machine);
@@ -74,7 +74,7 @@ test("a timer follows its machine's clock, which can drift, and stands still whi
   assert.equal(Math.round(fired[1] as number), 115);
 });
 
-test("a paused process gets its timers and inputs when it goes on, and a killed one gets nothing", async () => {
+test("a paused process gets its timers and inputs when it resumes, and a killed one gets nothing", async () => {
   const scheduler = new SimScheduler();
   const process = new SimProcess(new SimMachine({ name: "m", scheduler }));
   const ran: string[] = [];
@@ -94,7 +94,7 @@ test("a paused process gets its timers and inputs when it goes on, and a killed 
   assert.equal(ran.length, 3);
 });
 
-test("a timer never fires early because of rounding, so code that waits for a time does not spin", async () => {
+test("rounding never fires a timer early, so code that waits for a deadline does not spin", async () => {
   const scheduler = new SimScheduler();
   const process = new SimProcess(new SimMachine({ name: "m", scheduler, rate: 1.0000003, originMs: 12345.678 }));
   let rounds = 0;

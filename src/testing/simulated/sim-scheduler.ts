@@ -1,13 +1,13 @@
 /**
- * Virtual time. Everything that happens in a simulation is an event in one queue. The events are in
- * the order of their times, and events of the same time are in the order in which they were added.
+ * Virtual time. Everything in a simulation is an event in a single queue, ordered by time and then
+ * by insertion.
  *
- * The next event begins only after all promises have run that the last one has settled. So an
- * ordinary asynchronous program runs in the same way each time. JavaScript fixes the order of
- * microtasks, and the seed fixes everything else.
+ * The next event starts only after all microtasks from the previous one have run, so ordinary
+ * asynchronous code runs deterministically: JavaScript fixes the order of microtasks, and the seed
+ * fixes everything else.
  *
- * Node runs all microtasks between two callbacks of setImmediate, and the scheduler uses this. It
- * costs a quarter of a microsecond per event, and the real event loop can run after each batch.
+ * The scheduler relies on Node.js draining microtasks between setImmediate callbacks. This costs a
+ * quarter of a microsecond per event, and lets the real event loop run after each batch.
  */
 // Test runners replace the global with a fake, under which no event would ever run.
 import { setImmediate } from "node:timers";
@@ -15,7 +15,7 @@ import { setImmediate } from "node:timers";
 /** A queued event. */
 export interface SimEvent {
   readonly time: number;
-  /** Removes the event from the queue. It does nothing if the event has run already. */
+  /** Removes the event from the queue. A no-op if it has already run. */
   cancel(): void;
 }
 
@@ -37,28 +37,25 @@ class QueuedEvent implements SimEvent {
   }
 }
 
-/**
- * The greatest number of events at one moment. If there are more, some code wakes itself without
- * end.
- */
+/** Maximum number of events at one instant. More indicate a livelock. */
 const INSTANT_EVENTS_MAX = 50_000;
 
-/** The number of events in a batch. The real event loop runs between two batches. */
+/** Events per batch. The real event loop runs between batches. */
 const BATCH_EVENTS = 64;
 
 export class SimScheduler {
-  /** The virtual time in milliseconds since the simulation began. */
+  /** Virtual milliseconds since the simulation started. */
   now = 0;
   /** The number of events that have run. */
   events = 0;
   /**
-   * A hash of the time and label of every event that has run, and of all notes. Two equal runs have
+   * A hash of all notes and of the time and label of every event that has run. Identical runs have
    * the same hash.
    */
   traceHash = 0x811c9dc5;
   /** Called after each event, when its promises have settled. */
   afterEvent: (() => void) | undefined;
-  /** Called with the text of each note, for people who read the trace. */
+  /** Called with the text of each note, for a human-readable trace. */
   onTrace: ((text: string) => void) | undefined;
   readonly #heap: QueuedEvent[] = [];
   #sequence = 0;
@@ -66,8 +63,8 @@ export class SimScheduler {
   #running = false;
 
   /**
-   * Runs `run` at the virtual time `time`, or as soon as possible if that time has passed. `label`
-   * only makes traces differ.
+   * Schedules `run` at virtual time `time`, or as soon as possible if that has passed. `label` only
+   * distinguishes traces.
    */
   at(time: number, run: () => void, label = 0): SimEvent {
     const event = new QueuedEvent(time > this.now ? time : this.now, this.#sequence++, label, run);
@@ -92,8 +89,8 @@ export class SimScheduler {
   }
 
   /**
-   * Runs events until `stop()` returns true before one of them, or until none is left. Rejects with
-   * what an event has thrown, or the check after it. Only one run can be under way.
+   * Runs events until `stop()`, which is checked before each one, returns true or none is left.
+   * Rejects with anything thrown by an event or the check after it. Runs must not overlap.
    */
   run(stop: () => boolean): Promise<void> {
     if (this.#running) return Promise.reject(new Error("the simulation is running already"));
@@ -104,7 +101,7 @@ export class SimScheduler {
       const turn = (): void => {
         if (over) return;
         try {
-          // All promises that the last event has settled have run by now.
+          // All microtasks from the previous event have run by now.
           if (!settled) {
             settled = true;
             this.afterEvent?.();
@@ -141,7 +138,7 @@ export class SimScheduler {
     });
   }
 
-  /** Runs all events of the next `durationMs`. Then the clock shows the end of that time. */
+  /** Runs all events in the next `durationMs`, and advances the clock to the end of that interval. */
   async advance(durationMs: number): Promise<void> {
     const end = this.now + durationMs;
     await this.run(() => (this.nextTime ?? Number.POSITIVE_INFINITY) > end);

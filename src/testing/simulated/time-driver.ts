@@ -1,15 +1,15 @@
 /**
- * Lets virtual time pass for code that does not know of it. While somebody waits for the cluster,
- * the events run one after the other. Time stands still while anything can run, and jumps to the
- * next event when nothing can. It also stands still while nobody waits. With "real" time, each
- * event runs when the wall clock has reached its time.
+ * Advances virtual time for code that is unaware of it. Events run in sequence while a caller is
+ * waiting on the cluster. Time stands still while anything is runnable or no caller is waiting, and
+ * otherwise jumps to the next event. With "real" time, each event runs when the wall clock reaches
+ * it.
  */
-// Not the globals, which a test runner may have replaced with fakes.
+// Avoid the globals, which a test runner may have replaced with fakes.
 import { performance } from "node:perf_hooks";
 import { setTimeout } from "node:timers";
 import type { SimScheduler } from "./sim-scheduler.ts";
 
-/** With real time, the longest pause in milliseconds before it looks for due events again. */
+/** With real time, the maximum sleep in milliseconds between checks for due events. */
 const NAP_MS_MAX = 20;
 
 export class TimeDriver {
@@ -18,9 +18,9 @@ export class TimeDriver {
   #waiting = 0;
   #isRunning = false;
   #isOver = false;
-  /** The reading of performance.now() when virtual time began. */
+  /** The value of performance.now() at virtual time zero. */
   readonly #begunAt: number;
-  /** The error that has ended the simulation. Everybody who waits gets it. */
+  /** The error that ended the simulation. All waiters reject with it. */
   #failure: Error | undefined;
   readonly #onFailure = new Set<(error: Error) => void>();
 
@@ -32,8 +32,8 @@ export class TimeDriver {
   }
 
   /**
-   * Waits for a promise while virtual time passes. `end` gets a function that rejects the result
-   * early. It returns a function that is called when the wait is over.
+   * Awaits a promise while virtual time advances. `end` receives a function that rejects the result
+   * early, and returns a cleanup function that is called when the wait is over.
    */
   wait<T>(promise: PromiseLike<T>, end?: (reject: (error: Error) => void) => () => void): Promise<T> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure);
@@ -60,7 +60,7 @@ export class TimeDriver {
     });
   }
 
-  /** Waits until `holds` returns true. It looks once in each millisecond. */
+  /** Waits until `holds` returns true, polling every millisecond. */
   async until(holds: () => boolean): Promise<void> {
     while (!holds()) {
       // oxlint-disable-next-line no-await-in-loop -- time goes on event by event
@@ -96,8 +96,8 @@ export class TimeDriver {
       .then(
         () => {
           this.#isRunning = false;
-          // Somebody may have begun to wait while the last events ran. If no event is left, nothing
-          // can happen any more.
+          // A caller may have started waiting during the last events. If no event is left, nothing
+          // more can happen.
           if (this.#waiting > 0 && this.#scheduler.nextTime !== undefined) this.#run();
         },
         (error: unknown) => this.#fail(error as Error),

@@ -1,6 +1,6 @@
 /**
- * Planted bugs. Each one is a change of the shipped sources. The simulator must find it within
- * `seedsMax` seeds of its profile.
+ * Mutants: edits to the shipped sources, each of which the simulator must detect within `seedsMax`
+ * seeds of its profile.
  */
 import type { SwarmProfile } from "../fault-plan.ts";
 import {
@@ -34,12 +34,12 @@ import type { Edit } from "./canary-bundle.ts";
 import { TXN_CANARIES } from "./txn-canaries.ts";
 
 export interface Canary {
-  /** A sentence that says what the changed code does wrong. */
+  /** A sentence that describes the bug. */
   readonly name: string;
   readonly edits: readonly Edit[];
   readonly profile: SwarmProfile;
   readonly seedsMax: number;
-  /** This seed has found the bug before, so it is tried first. */
+  /** A seed that has detected the bug before, and is tried first. */
   readonly likelySeed?: number;
 }
 
@@ -47,11 +47,11 @@ const raft = (file: string, find: string, replace: string): Edit => ({ file: `co
 
 const kv = (file: string, find: string, replace: string): Edit => ({ file: `core/kv/${file}`, find, replace });
 
-/** The source text for the voters that the last change has removed from the cluster. */
+/** Source text for the voters that the last change removed from the cluster. */
 const REMOVED =
   "(state.configurations.previous?.outgoing ?? []).filter((id) => !state.configuration.members.some((m) => m.id === id))";
 
-/** Makes a candidate ask and count more members than the voters. `ids` is source text. */
+/** Makes a candidate request and count votes from non-voters too. `ids` is source text. */
 const countedInElections = (ids: string): readonly Edit[] => [
   raft("election.ts", "of voters(state.configuration))", `of [...voters(state.configuration), ...${ids}])`),
   raft("election.ts", "!isVoter(state.configuration, from) || ", ""),
@@ -97,7 +97,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 40,
   },
   {
-    name: "a leader commits an entry of an earlier term by counting",
+    name: "a leader commits an entry from an earlier term by counting replicas",
     edits: [
       raft(
         "commit.ts",
@@ -117,7 +117,7 @@ export const CANARIES: readonly Canary[] = [
     likelySeed: 4,
   },
   {
-    name: "a change of a member's addresses brings back an earlier configuration",
+    name: "changing a member's addresses restores an earlier configuration",
     edits: [
       raft(
         "raft.ts",
@@ -137,13 +137,13 @@ export const CANARIES: readonly Canary[] = [
         replace: "",
       },
     ],
-    // On a slow network, the node asks while the entry is on its way.
+    // On a slow network, the node asks while the entry is in flight.
     profile: { ...JOINS, network: { ...JOINS.network!, delayMaxMs: 50 }, faultEveryMs: 150, faults: { isolateLeader: 1 } },
     seedsMax: 40,
     likelySeed: 7,
   },
   {
-    name: "a member with an old log does not let a new leader in",
+    name: "a member with an old log does not admit a new leader",
     edits: [
       {
         file: "node/members/admission.ts",
@@ -151,7 +151,7 @@ export const CANARIES: readonly Canary[] = [
         replace: "if (recorded === undefined) return `unknown: ${hello.name} is not a member`;",
       },
     ],
-    // A member is down for long, and meanwhile one that has joined becomes the leader.
+    // While a member is down for a long time, a newly joined one becomes leader.
     profile: { ...JOINS, snapshotLogBytesMin: 1 << 20, faultMsMax: 5_000, faults: { partition: 2, crashLeader: 2 } },
     seedsMax: 40,
     likelySeed: 36,
@@ -159,7 +159,7 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a second disk is lost while the first is being replaced, because the new member is ready before it votes",
     edits: [{ file: "node/state-reports.ts", find: "raft === undefined || this.#replaces", replace: "raft === undefined" }],
-    // A disk is lost as soon as all members say that they are ready.
+    // A disk is lost as soon as all members report ready.
     profile: {
       ...LOST_DISKS,
       faultEveryMs: 10,
@@ -170,7 +170,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "a write that is refused for lack of space is proposed anyway",
+    name: "a write rejected for lack of space is proposed anyway",
     edits: [
       {
         file: "node/consensus/proposals.ts",
@@ -182,7 +182,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "a leader with space accepts growth although the disks of a majority are full",
+    name: "a leader with space accepts growth even though a majority's disks are full",
     edits: [
       {
         file: "node/members/full-members.ts",
@@ -206,9 +206,9 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 60,
   },
   {
-    name: "the vote of a removed member counts in an election",
+    name: "a removed member's vote counts in an election",
     edits: countedInElections(REMOVED),
-    // Elections must fall into the short time in which the removed member still has its links.
+    // Elections must fall within the short window in which the removed member is still connected.
     profile: {
       ...REMOVALS,
       faultsMs: 30_000,
@@ -219,7 +219,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 60,
   },
   {
-    name: "a learner counts for a commit",
+    name: "a learner counts toward a commit",
     edits: [
       raft(
         "quorum.ts",
@@ -255,7 +255,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "a store takes a part of a batch for the whole batch",
+    name: "a store mistakes part of a batch for the whole batch",
     edits: [
       {
         file: "storage/records/store-format.ts",
@@ -284,7 +284,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "a store names an entry as applied before it has the entry's changes",
+    name: "a store marks an entry as applied before it has the entry's changes",
     edits: [
       {
         file: "storage/thread/disk-client.ts",
@@ -314,19 +314,20 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "a leader counts an entry as stored before it is on the leader's own disk",
+    name: "a leader counts an entry as persisted before it is on its own disk",
     edits: [raft("commit.ts", "id === state.id ? state.log.persistedIndex :", "id === state.id ? state.log.lastIndex :")],
     profile: DISKS,
     seedsMax: 10,
   },
   {
-    name: "a late answer of the disk counts for an entry that has replaced the written one",
+    name: "a late disk completion counts for an entry that replaced the written one",
     edits: [raft("log.ts", "const through = Math.min(index, write.validThrough);", "const through = index;")],
     profile: {
       ...ELECTIONS,
       diskMaxMs: 600,
       network: { lossRate: 0, duplicateRate: 0, reorderRate: 0, delayMaxMs: 2 },
-      // With such disks, a leader needs seconds until it has entries that another can replace.
+      // With disks this slow, a leader needs seconds to accumulate entries that another can
+      // replace.
       faultsMs: 20_000,
       faultEveryMs: 1_000,
       faultMsMax: 1_000,
@@ -337,13 +338,13 @@ export const CANARIES: readonly Canary[] = [
     likelySeed: 4,
   },
   {
-    name: "acknowledgements do not wait for the disk",
+    name: "acknowledgments do not wait for the disk",
     edits: [raft("state.ts", `(message.kind === "AppendEntriesReply" && message.success) ||`, "")],
     profile: DISKS,
     seedsMax: 5,
   },
   {
-    name: "the disk confirms a group of the log that it has not synced",
+    name: "the disk confirms a log group that it has not synced",
     edits: [
       {
         file: "storage/log/segment-log.ts",
@@ -355,7 +356,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "recovery takes a damaged last group for a torn write",
+    name: "recovery mistakes a corrupt last group for a torn write",
     edits: [{ file: "storage/log/segment.ts", find: `if (state !== "written") return undefined;`, replace: "" }],
     profile: CORRUPTIONS,
     seedsMax: 20,
@@ -373,7 +374,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a member that is alone answers for a group that it has written itself and not synced",
+    name: "a lone member acknowledges an inline append without syncing it",
     edits: [{ file: "storage/log/lent-tail.ts", find: "loan.file.dataSync();", replace: "" }],
     profile: { ...ALONE, segmentBytes: 256 << 10, snapshotLogBytesMin: 1 << 20 },
     seedsMax: 5,
@@ -397,7 +398,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a repeated append removes the entries that follow it",
+    name: "a duplicate append removes the entries that follow it",
     edits: [
       raft(
         "follower.ts",
@@ -418,19 +419,19 @@ export const CANARIES: readonly Canary[] = [
       ),
       raft("follower.ts", " && state.log.lastTerm === state.term", ""),
     ],
-    // A leader that was cut off returns with entries that must be replaced.
+    // A partitioned leader returns with entries that must be replaced.
     profile: { ...ELECTIONS, faults: { isolateLeader: 1 } },
     seedsMax: 40,
     likelySeed: 5,
   },
   {
-    name: "a leader gives a read index before it has committed an entry of its term",
+    name: "a leader returns a read index before committing an entry in its term",
     edits: [raft("read-index.ts", "    if (!state.ready) return;\n", "")],
     profile: { ...ELECTIONS, workload: { ...CROWDED, leaseReadShare: 0, eventualReadShare: 0, writeShare: 0.3 } },
     seedsMax: 60,
   },
   {
-    name: "a read is answered without asking a majority",
+    name: "a read is served without confirming with a quorum",
     edits: [
       raft(
         "read-index.ts",
@@ -442,7 +443,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a member votes right after a restart, while the old leader's lease still counts",
+    name: "a member votes right after a restart, while the old leader's lease is still valid",
     edits: [raft("state.ts", "new ElectionState(now + this.timing.electionTimeoutMs)", "new ElectionState(now)")],
     profile: FORGETFUL,
     seedsMax: 20,
@@ -456,7 +457,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "a leader takes its lease again after it has sent TimeoutNow",
+    name: "a leader reacquires its lease after sending TimeoutNow",
     edits: [raft("leader-lease.ts", "  state.lease.forfeitedTerm = state.term;\n", "")],
     profile: HANDOVERS,
     seedsMax: 20,
@@ -474,7 +475,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a node reads the clock before it gathers the input of a turn",
+    name: "a node reads the clock before gathering an iteration's input",
     edits: [
       {
         file: "node/node.ts",
@@ -508,7 +509,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "a member whose disk was wiped takes part under its old name",
+    name: "a member with a wiped disk participates under its old name",
     edits: [
       {
         file: "node/members/identity.ts",
@@ -526,7 +527,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a member fails because a single other member refuses it",
+    name: "a member fails because a single peer rejects it",
     edits: [
       {
         file: "node/members/founding.ts",
@@ -538,21 +539,21 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "a leader accepts a forwarded batch each time that it arrives",
+    name: "a leader accepts a forwarded batch every time it arrives",
     edits: [
       {
         file: "node/consensus/forwarded-writes.ts",
         find: "if (forward.ordinal !== inflow.next) {",
         replace: "if (forward.ordinal > inflow.next) {",
       },
-      // Without this change, the numbers of the session would hide the bug.
+      // Without this edit, session deduplication would hide the bug.
       { file: "node/consensus/proposals.ts", find: "if (session !== undefined) this.#number(batch, session, now);", replace: "" },
     ],
     profile: LOSSY,
     seedsMax: 5,
   },
   {
-    name: "a write is proposed again while it may still be committed",
+    name: "a write is reproposed while it may still be committed",
     edits: [
       {
         file: "node/consensus/proposals.ts",
@@ -564,7 +565,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "a write that overwrites a key does not remove its time to live",
+    name: "overwriting a key does not clear its TTL",
     edits: [
       {
         file: "core/kv/state/state.ts",
@@ -576,7 +577,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "a watch misses the first revision that it wants",
+    name: "a watch misses its start revision",
     edits: [kv("watches/cohort.ts", "if (member.next > this.#underWay ||", "if (member.next >= this.#underWay ||")],
     profile: { ...LOSSY, workload: { ...CROWDED, watchesPerNode: 3 } },
     seedsMax: 5,
@@ -600,7 +601,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "a part of a revision is not sent to a watch",
+    name: "part of a revision is not sent to a watch",
     edits: [
       kv(
         "watches/cohort.ts",
@@ -612,7 +613,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "a watch that lags does not hear that history was compacted",
+    name: "a lagging watch is not notified that history was compacted",
     edits: [
       kv(
         "watches/hub.ts",
@@ -625,7 +626,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "after a snapshot, a watch gets events that it has got already",
+    name: "a watch receives duplicate events after a snapshot",
     edits: [
       kv(
         "watches/hub.ts",
@@ -633,7 +634,7 @@ export const CANARIES: readonly Canary[] = [
         `else if (watcher.next <= machine.compactRevision) watcher.gap = true;
          else watcher.next = Math.max(machine.compactRevision + 1, watcher.next - 20);`,
       ),
-      // Without this change, the feed would hide the bug.
+      // Without this edit, the feed would hide the bug.
       {
         file: "client/watches/feed.ts",
         find: 'if (what === "events" && entry.revision <= told) {',
@@ -644,7 +645,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a watch that lags gets progress that it has not made",
+    name: "a lagging watch is sent progress that it has not made",
     edits: [
       kv("watches/hub.ts", "if (watcher.cohort === this.#front) this.#progress.add(watcher);", "this.#progress.add(watcher);"),
       kv("watches/hub.ts", "if (watcher.cohort !== front) {", "if (watcher.progressAt < 0) {"),
@@ -653,7 +654,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a lease gets its full time to live again after a failover",
+    name: "a lease regains its full TTL after a failover",
     edits: [
       {
         file: "node/consensus/applier.ts",
@@ -666,7 +667,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "no time passes for leases from the last write of a member to its next start",
+    name: "lease time stands still between a member's last write and its next start",
     edits: [
       { file: "core/raft/state.ts", find: "if (reading !== undefined) this.leaseClock.onHeard(reading, now);", replace: "" },
     ],
@@ -674,7 +675,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "a member reads the clock of another machine as if it were its own",
+    name: "a member treats another machine's clock reading as its own",
     edits: [
       {
         file: "core/raft/lease-clock.ts",
@@ -691,7 +692,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "a renewal revives a lease that has expired",
+    name: "a renewal revives an expired lease",
     edits: [
       {
         file: "core/kv/machine/lease-changes.ts",
@@ -704,7 +705,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a member expires leases by its own reading of the lease clock, and so does a leader that was deposed",
+    name: "a member, even a deposed leader, expires leases by its own reading of the lease clock",
     edits: [
       {
         file: "node/consensus/applier.ts",
@@ -716,7 +717,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a holder relies on its lease beyond the time of the members",
+    name: "a holder relies on its lease past the cluster's expiry time",
     edits: [
       {
         file: "node/data/lease-deadline.ts",
@@ -728,7 +729,7 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a holder's deadline counts from the answer of a renewal instead of its send",
+    name: "a holder's deadline counts from a renewal's response instead of its send",
     edits: [
       {
         file: "node/data/lease-keeper.ts",
@@ -740,9 +741,9 @@ export const CANARIES: readonly Canary[] = [
     seedsMax: 40,
   },
   {
-    name: "members of two versions apply an entry by what each of them knows, and not by its feature level",
+    name: "members of two versions apply an entry according to their own version instead of its feature level",
     edits: [
-      // The second level marks the values of puts, and half of the members know that level.
+      // The second level marks put values, and half of the members support that level.
       kv(
         "machine/machine.ts",
         "this.table.value(kept).slice() : commands.value();",

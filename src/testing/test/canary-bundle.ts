@@ -1,7 +1,7 @@
 /**
- * Builds the simulator with a bug planted in the shipped sources, and loads it. The text that an
- * edit replaces must be there exactly once, or the build fails. So nobody can move the code and
- * forget the edit.
+ * Builds and loads the simulator with a mutation applied to the shipped sources. The text that an
+ * edit replaces must occur exactly once or the build fails, so code cannot move without its edit
+ * being updated.
  */
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -10,7 +10,7 @@ import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
 import type { SimulationOptions, SimulationResult } from "../simulation.ts";
 
-/** Replaces one text in one file. The path of the file begins in src/. */
+/** One text replacement in one file, whose path is relative to src/. */
 export interface Edit {
   readonly file: string;
   readonly find: string;
@@ -19,12 +19,12 @@ export interface Edit {
 
 export type Simulate = (options: SimulationOptions) => Promise<SimulationResult>;
 
-/** This path is right from dist/testing/test, where this code runs, and from src/testing/test. */
+/** Resolves correctly both from dist/testing/test, where this code runs, and from src/testing/test. */
 export const SOURCES: string = path.resolve(path.dirname(fileURLToPath(import.meta.url)), "../../../src");
 
 /**
- * Builds the simulator with these edits. With `source`, it builds that file, which must export a
- * function `simulate`. `close` removes the built file.
+ * Builds the simulator with the given edits. `source` selects another entry file, which must export
+ * a `simulate` function. `close` removes the output.
  */
 export async function buildSimulator<S = Simulate>(
   edits: readonly Edit[],
@@ -41,8 +41,8 @@ export async function buildSimulator<S = Simulate>(
 }
 
 /**
- * Builds a source file with these edits and everything that it imports. The result is one file that
- * can be imported or run. `close` removes it.
+ * Bundles a source file and its imports, with the given edits, into one file that can be imported
+ * or run. `close` removes it.
  */
 export async function buildEdited(
   edits: readonly Edit[],
@@ -61,13 +61,13 @@ export async function buildEdited(
       format: "esm",
       target: "node20",
       logLevel: "silent",
-      // CommonJS packages need this function.
+      // CommonJS packages need require().
       banner: { js: 'import { createRequire } from "node:module"; const require = createRequire(import.meta.url);' },
       plugins: [
         {
           name: "edits",
           setup: ({ onLoad }) => {
-            // esbuild reads all other files itself, which is much quicker.
+            // Let esbuild read all other files itself, which is much faster.
             const names = edits.map((edit) => path.basename(edit.file).replaceAll(".", "\\."));
             onLoad({ filter: new RegExp(`(${names.join("|")})$`) }, async ({ path: at }) => {
               const here = edits.filter((edit) => path.join(SOURCES, edit.file) === at);
@@ -91,7 +91,7 @@ export async function buildEdited(
   }
 }
 
-/** Replaces the text. Throws if it is not there exactly once. */
+/** Applies the replacement. Throws unless the text occurs exactly once. */
 export function replaceOnce(contents: string, { file, find, replace }: Edit): string {
   const parts = contents.split(find);
   if (parts.length !== 2) throw new Error(`${file} holds ${parts.length - 1} times what the canary looks for: ${find}`);

@@ -1,12 +1,11 @@
 /**
- * Runs one seed of a cluster that is being founded under many faults. The faults begin before the
- * first member is open, and can go on after all have joined. Members lose power, or lose their
- * disks and come back with new ones. They are stopped, cut off or slow. Any number of disks may be
- * lost before they hold a founding. Of the disks that hold the same founding, only a minority may
- * be lost.
+ * Runs one seed of a cluster bootstrap under heavy faults, which start before the first member
+ * opens and can continue after all have joined. Members lose power, lose their disks and return
+ * with new ones, or are stopped, partitioned or slow. Any number of disks may be lost before they
+ * hold a bootstrap record, but only a minority of those that hold the same one.
  *
- * Then all faults end, and all members must serve. The only exceptions are members that have lost a
- * disk with the founding. They must have been refused. The invariants are checked all the time
+ * Once the faults end, all members must serve, except those that lost a disk with the bootstrap
+ * record, which must have been rejected. Invariants are checked throughout
  * (invariants/one-founding.ts).
  */
 import type { Identity } from "../../node/context/node-context.ts";
@@ -19,7 +18,7 @@ import { HEALTHY_LINK } from "../simulated/sim-network.ts";
 import type { SimRandom } from "../simulated/sim-random.ts";
 import { LivenessFailure } from "../simulation.ts";
 
-/** A backup, and the model of the cluster from which it was made. */
+/** A backup and the model of the cluster that it was taken from. */
 export interface Restored {
   readonly backup: LoadedBackup;
   readonly model: DataModel;
@@ -27,14 +26,13 @@ export interface Restored {
 
 export interface FoundingSimulationOptions {
   readonly seed: number;
-  /** The number of nodes. Default: 3 or 5, depending on the seed. */
+  /** Number of nodes. Default: 3 or 5, depending on the seed. */
   readonly nodes?: number;
-  /** If this is set, the members begin with the data of this backup. */
+  /** A backup for the members to start from. */
   readonly restored?: Restored;
   /**
-   * If this is true, only two things go wrong. The founder loses power after it has begun its log,
-   * and before its disk says that the log counts. At the same moment, another member loses its
-   * disk.
+   * Injects only two faults: the coordinator loses power after starting its log but before its disk
+   * records the log as final, and at the same moment another member loses its disk.
    */
   readonly isFounderCut?: boolean;
   readonly trace?: (text: string) => void;
@@ -42,13 +40,13 @@ export interface FoundingSimulationOptions {
 
 export interface FoundingSimulationResult {
   readonly traceHash: number;
-  /** The number of disks that were lost. */
+  /** Number of disks lost. */
   readonly wipes: number;
-  /** The number of lost disks that already held a founding. */
+  /** Number of lost disks that already held a bootstrap record. */
   readonly foundingsLost: number;
-  /** The number of members that are refused at the end. */
+  /** Number of members that end up rejected. */
   readonly refused: number;
-  /** The number of foundings that were on a disk. One of them is in force. */
+  /** Number of distinct bootstraps that reached a disk. One of them is in effect. */
   readonly rounds: number;
 }
 
@@ -62,10 +60,7 @@ const HEAL_MS = 60_000;
 /** How often failed members are restarted. */
 const LOOK_MS = 300;
 
-/**
- * Runs one seed. Rejects with CheckFailure, LivenessFailure, or whatever else the tested code has
- * thrown.
- */
+/** Runs one seed. Rejects with CheckFailure, LivenessFailure, or whatever the code under test throws. */
 export const simulate: SimulateFounding = (options) => new FoundingSimulation(options).run();
 
 class FoundingSimulation {
@@ -73,10 +68,10 @@ class FoundingSimulation {
   readonly #random: SimRandom;
   readonly #everyMs: number;
   readonly #attackMs: number;
-  /** The chance that a member is hurt at a step of its founding. */
+  /** Probability of a fault at each step of a member's bootstrap. */
   readonly #atSteps: number;
   #isFounderCut: boolean;
-  /** For each founding, the members that have lost a disk with it. */
+  /** For each bootstrap, the members that lost a disk holding it. */
   readonly #lost = new Map<string, Set<string>>();
   #wipes = 0;
   #foundingsLost = 0;
@@ -159,15 +154,15 @@ class FoundingSimulation {
   }
 
   /**
-   * Hurts a member soon after its disk has taken a step of the founding, and sometimes another
-   * member too.
+   * Injects a fault into a member, and sometimes a second one, soon after its disk completes a
+   * bootstrap step.
    */
   #strikeAt(name: string, what: "identity" | "log"): void {
     const { cluster } = this;
     const random = this.#random;
     if (this.#isFounderCut && what === "log") {
       this.#isFounderCut = false;
-      // This needs an event of its own, because the present one belongs to the member.
+      // Use a separate event, because the current one belongs to the member.
       cluster.scheduler.after(0, () => {
         const other = random.pick(cluster.nodes.filter((node) => node.name !== name));
         this.#hurt(cluster.node(name), "crash");
@@ -175,8 +170,8 @@ class FoundingSimulation {
       });
       return;
     }
-    // There is very little time between the log and the record that makes the log count. So the
-    // chance is doubled.
+    // The window between the log and the record that makes it final is very short, so double the
+    // probability.
     if (this.#isOver || !random.chance(what === "log" ? 2 * this.#atSteps : this.#atSteps)) return;
     const node = cluster.node(name);
     cluster.scheduler.after(random.fraction() * random.pick([0.3, 3]), () => {
@@ -242,8 +237,8 @@ class FoundingSimulation {
   }
 
   /**
-   * Restarts members that have failed, as an operator would do. A member that could not open first
-   * gets a new disk, for example because its restore was cut short.
+   * Restarts failed members, as an operator would. A member that could not open, for example
+   * because its restore was interrupted, first gets a new disk.
    */
   #lookAfter(): void {
     for (const node of this.cluster.nodes) {
@@ -262,8 +257,8 @@ class FoundingSimulation {
   }
 
   /**
-   * Returns true if this node's disk may be lost, and counts it as lost. Of the disks with the same
-   * founding, only a minority may be lost. The node must be down.
+   * Returns whether the node's disk may be lost, and if so counts it as lost. Only a minority of
+   * the disks with the same bootstrap record may be lost. The node must be down.
    */
   #mayLose(node: SimNode): boolean {
     const { founding } = this.cluster.identity(node) ?? {};
@@ -281,10 +276,7 @@ class FoundingSimulation {
     return this.cluster.nodes.flatMap((node) => this.cluster.identity(node) ?? []);
   }
 
-  /**
-   * Returns true if the active members know this member with another disk than the one that it has
-   * now.
-   */
+  /** Returns whether the active members know this member by a different disk than its current one. */
   #isRefused(node: SimNode): boolean {
     const identity = this.cluster.identity(node);
     return this.#identities().some(
@@ -326,8 +318,8 @@ class FoundingSimulation {
   }
 
   /**
-   * Checks a member that is open and has no founding yet. It must have the state of the backup, and
-   * all its leases must have their full time to live again.
+   * Checks a member that is open but not bootstrapped yet. It must have the backup's state, with
+   * every lease reset to its full TTL.
    */
   #checkBeginning(node: SimNode, { backup }: Restored): void {
     const { raft, machine } = this.cluster.inside(node) ?? {};
@@ -341,10 +333,7 @@ class FoundingSimulation {
       throw new CheckFailure("restored", `${node.name} begins with ${count} leases since ${due.join(", ")}, at ${clockMs}`);
   }
 
-  /**
-   * Compares the member's data at the backup's revision with the model of the cluster from which
-   * the backup was made.
-   */
+  /** Compares the member's data at the backup's revision with the model of the source cluster. */
   async #checkRestored(node: SimNode, { backup, model }: Restored): Promise<void> {
     const { revision } = backup.description;
     const { kvs } = await this.#settled(`${node.name} is read from`, node.engine!.range({ all: true }, { revision }));

@@ -1,7 +1,7 @@
 /**
- * Builds many mutants into one bundle, and switches between them at run time (Untch, Offutt and
- * Harrold, "Mutation analysis using mutant schemata", 1993). With a bundle for each mutant, V8
- * spends more time optimizing the same code again than the simulations take.
+ * Builds many mutants into one bundle and switches between them at runtime (Untch, Offutt and
+ * Harrold, "Mutation analysis using mutant schemata", 1993). With one bundle per mutant, V8 spends
+ * more time reoptimizing the same code than the simulations take.
  *
  * Each function that a mutant edits gets one branch for that mutant, with the edited body.
  */
@@ -15,13 +15,13 @@ type Mutant = readonly Edit[];
 interface Body {
   readonly start: number;
   readonly end: number;
-  /** The edited text of this body, by the index of the mutant. */
+  /** The edited text of this body, by mutant index. */
   readonly variants: Map<number, string>;
 }
 
 interface SourceFile {
   readonly text: string;
-  /** The block bodies of the functions that are not inside another such function, in source order. */
+  /** The block bodies of the outermost functions, in source order. */
   readonly bodies: readonly Body[];
 }
 

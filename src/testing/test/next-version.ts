@@ -1,4 +1,4 @@
-/** Describes a version that does not exist yet, for the tests of upgrades. */
+/** A hypothetical next version, for upgrade tests. */
 import { FEATURE_LEVEL, featureLevelOf } from "../../core/levels.ts";
 import type { Edit } from "./canary-bundle.ts";
 
@@ -6,7 +6,7 @@ export const NEXT_VERSION = "99.0.0";
 export const NEXT_LEVEL: number = FEATURE_LEVEL + 1;
 export const NEXT_PUT: number = featureLevelOf(FEATURE_LEVEL).operationMax + 1;
 
-/** These edits add a feature level, at which each put is the new operation NEXT_PUT. */
+/** Edits that add a feature level at which every put is the new operation NEXT_PUT. */
 export const NEXT_EDITS: readonly Edit[] = [
   { file: "core/levels.ts", find: "},\n];", replace: `}, { since: "${NEXT_VERSION}", operationMax: ${NEXT_PUT} }];` },
   {

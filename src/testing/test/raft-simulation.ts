@@ -1,10 +1,10 @@
 /**
- * Runs one seed of a cluster with users' own state machines. Clients propose unique texts and read
- * how many there are, while faults come and go. Then everything heals.
+ * Runs one seed of a cluster with user state machines. Clients propose unique strings and read
+ * their count while faults come and go, and then everything heals.
  *
- * The machine keeps its texts in order. So its list at the end has the order of all commands. Each
- * acknowledged command must be in the list exactly once, at the place that its answer has given.
- * All other answers must fit the list too.
+ * The state machine keeps the strings in order, so its final list is the total order of commands.
+ * Each acknowledged command must appear exactly once, at the position that its response gave, and
+ * all other responses must be consistent with the list.
  */
 import { openLocalRaftNode } from "../../client/opening/local-raft-node.ts";
 import { resolveRaftOptions } from "../../client/opening/open-raft-node.ts";
@@ -25,11 +25,11 @@ export interface RaftSimulationOptions {
 
 export interface RaftSimulationResult {
   readonly traceHash: number;
-  /** The number of commands in the list at the end. */
+  /** Number of commands in the final list. */
   readonly commands: number;
   readonly acknowledged: number;
   readonly reads: number;
-  /** The number of times that a machine was restored from a snapshot. */
+  /** Number of times that a state machine was restored from a snapshot. */
   readonly restored: number;
 }
 
@@ -56,10 +56,7 @@ const HEAL_ELECTION_TIMEOUTS = 30;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder();
 
-/**
- * Runs one seed. Rejects with CheckFailure, LivenessFailure, or whatever else the tested code has
- * thrown.
- */
+/** Runs one seed. Rejects with CheckFailure, LivenessFailure, or whatever the code under test throws. */
 export const simulate: SimulateRaft = async (options) => {
   const simulation = new RaftSimulation(options);
   return simulation.run();
@@ -70,7 +67,7 @@ class RaftSimulation {
   readonly #nemesis: Nemesis<RaftNode>;
   readonly #plan: SwarmPlan;
   readonly #proposals: Proposal[] = [];
-  /** The answers to linearizable reads and to lease reads. */
+  /** Results of linearizable and lease reads. */
   readonly #readings: Reading[] = [];
   readonly #machines: TallyMachine[] = [];
   #stopped = false;
@@ -147,7 +144,7 @@ class RaftSimulation {
     return this.#nemesis.wiped.has(node.name) && node.engine?.state.kind !== "ready";
   }
 
-  /** Starts clients beside a node. They run as long as its process lives. */
+  /** Starts clients on a node. They run for the lifetime of its process. */
   #attach(node: SimNode<RaftNode>, front: RaftNode): void {
     const { process } = node;
     if (process === undefined) return;
@@ -238,8 +235,8 @@ class RaftSimulation {
   }
 
   /**
-   * Checks linearizability. The list only grows. So if a call was answered before another one
-   * began, its place in the list must not be later.
+   * Checks linearizability. The list only grows, so a call that completed before another started
+   * must not have a later position.
    */
   #checkOrder(order: readonly Proposal[]): void {
     const events = [
@@ -249,7 +246,7 @@ class RaftSimulation {
         low: at + 1,
         high: at + 1,
       })),
-      // A read that counts N commands has its place after command N and before command N + 1.
+      // A read that counts N commands is positioned between commands N and N + 1.
       ...this.#readings.map(({ called, ended, count }) => ({ called, ended, low: count + 0.5, high: count })),
     ].sort((one, other) => one.called - other.called);
     const told = events.toSorted((one, other) => one.ended - other.ended);

@@ -1,4 +1,4 @@
-/** Planted bugs in how users are judged. */
+/** Mutants of the authorization logic. */
 import { CALM_RIGHTS, RIGHTS, STALE_RIGHTS } from "../profiles.ts";
 import type { Canary } from "./canaries.ts";
 import type { Edit } from "./canary-bundle.ts";
@@ -7,13 +7,13 @@ const gate = (find: string, replace: string): Edit => ({ file: "client/auth/gate
 const userCalls = (find: string, replace: string): Edit => ({ file: "client/auth/user-calls.ts", find, replace });
 
 export interface RightsCanary extends Canary {
-  /** The seeds begin here, which saves time if the bug is rare. Default: 1. */
+  /** The seed to start from, which saves time for rare bugs. Default: 1. */
   readonly firstSeed?: number;
 }
 
 export const RIGHTS_CANARIES: readonly RightsCanary[] = [
   {
-    name: "the branch of a transaction that is not taken is not judged",
+    name: "the untaken branch of a transaction is not authorized",
     edits: [
       { file: "core/kv/commands/command-needs.ts", find: "for (const op of txn.failure) addNeeds(op, needs);", replace: "" },
     ],
@@ -27,14 +27,14 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
     seedsMax: 2,
   },
   {
-    name: "a watch outlives a right whose revocation has come in a snapshot",
+    name: "a watch outlives a permission whose revocation arrived in a snapshot",
     edits: [gate("this.#doubt ??= news.doubt;\n      this.#noteChange();", "this.#doubt ??= news.doubt;")],
     profile: { ...RIGHTS, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
     firstSeed: 2,
     seedsMax: 10,
   },
   {
-    name: "a decision is kept after a role has changed",
+    name: "a decision stays cached after a role changes",
     edits: [
       {
         file: "core/kv/accounts/judge.ts",
@@ -49,7 +49,7 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
     seedsMax: 2,
   },
   {
-    name: "a write is judged only at the door",
+    name: "a write is authorized only on admission",
     edits: [
       userCalls(
         "export class UserCalls",
@@ -71,7 +71,7 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
     seedsMax: 10,
   },
   {
-    name: "a read is judged only at the door",
+    name: "a read is authorized only on admission",
     edits: [
       userCalls("if (refusal === undefined) waiter.take(answer, revision);", "if (true) waiter.take(answer, revision);"),
       userCalls("if (denied === undefined) return answer;", "return answer;"),
@@ -81,7 +81,7 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
     seedsMax: 10,
   },
   {
-    name: "a member denies a right of which it has not heard yet",
+    name: "a member denies a permission that it has not learned of yet",
     edits: [
       gate("if (mustCatchUp || !this.allows(caller, needs)) await", "if (mustCatchUp || this.#ageMs() > STALE_MS_MAX) await"),
     ],
@@ -89,14 +89,14 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
     seedsMax: 12,
   },
   {
-    name: "a member without a majority keeps serving reads",
+    name: "a member without a quorum keeps serving reads",
     edits: [gate("this.#ageMs() <= STALE_MS_MAX && judge(", "this.#ageMs() < Infinity && judge(")],
     profile: STALE_RIGHTS,
     firstSeed: 3,
     seedsMax: 10,
   },
   {
-    name: "a member without a majority keeps its watches open",
+    name: "a member without a quorum keeps its watches open",
     edits: [gate("if (leftMs() <= 0) this.#endHolds(", "if (false) this.#endHolds(")],
     profile: STALE_RIGHTS,
     firstSeed: 3,

@@ -1,11 +1,11 @@
 /**
- * Runs one seed of a cluster with remote clients. Each client has a session of its own and sends
- * its calls to any node. Some replies are lost. Then the client sends the call again with the same
- * numbers, perhaps to another node, until it gets an answer. Some calls are sent twice from the
+ * Runs one seed of a cluster with remote clients, each of which has its own session and sends calls
+ * to any node. Some replies are lost, in which case the client retries with the same sequence
+ * numbers, possibly on another node, until it gets a response. Some calls are duplicated from the
  * start.
  *
- * All clients add to one counter with transactions. At the end, its value must be the number of
- * additions that were acknowledged. If a call gets two answers, they must be the same.
+ * All clients increment one counter with transactions. Its final value must equal the number of
+ * acknowledged increments, and two responses to the same call must be identical.
  */
 import { openLocalEngine } from "../../client/opening/local-engine.ts";
 import { resolveOptions } from "../../client/options/engine-options.ts";
@@ -30,9 +30,9 @@ export interface SessionSimulationOptions {
 export interface SessionSimulationResult {
   readonly traceHash: number;
   readonly increments: number;
-  /** The number of times that a call was sent again. */
+  /** Number of retries. */
   readonly retries: number;
-  /** The number of answers that came after the first one for the same call. */
+  /** Number of duplicate responses. */
   readonly repeated: number;
 }
 
@@ -52,16 +52,13 @@ const STEP_MS = 50;
 const HEAL_MS = 30_000;
 const RETRY_MS = 150;
 const COUNTER = new TextEncoder().encode("counter");
-/** The first id of the calls that bypass the engine. The engine's own calls have lower ids. */
+/** First ID of the calls that bypass the engine. The engine's own calls have lower IDs. */
 const FIRST_CALL = 2 ** 40;
 
-/**
- * Runs one seed. Rejects with CheckFailure, LivenessFailure, or whatever else the tested code has
- * thrown.
- */
+/** Runs one seed. Rejects with CheckFailure, LivenessFailure, or whatever the code under test throws. */
 export const simulate: SimulateSessions = (options) => new SessionSimulation(options).run();
 
-/** An engine, and a way to send writes past it, with session numbers that the caller chooses. */
+/** An engine, plus a way to bypass it and send writes with caller-chosen session sequence numbers. */
 class Front implements SimFront {
   readonly engine: Engine;
   readonly #port: NodePort;
@@ -131,15 +128,12 @@ class RemoteClient {
     this.#begin();
   }
 
-  /** Tells whether the client has stopped and waits for no answer. */
+  /** Whether the client has stopped and has no call in flight. */
   get isIdle(): boolean {
     return this.isStopped && this.#open.size === 0;
   }
 
-  /**
-   * Opens a session, and tries again until there is an answer. If the answer to an earlier try is
-   * lost, nobody uses that session.
-   */
+  /** Opens a session, retrying until there is a response. A session whose response was lost goes unused. */
   #begin(): void {
     if (this.#session !== undefined || this.isStopped) return;
     const batch = new CommandBatch(64);
@@ -153,11 +147,11 @@ class RemoteClient {
     this.#cluster.scheduler.after(RETRY_MS, () => this.#begin());
   }
 
-  /** Sets the counter to `value` + 1, if it is still at `value`. */
+  /** Sets the counter to `value` + 1 if it is still `value`. */
   #increment(value: number): void {
     if (this.isStopped) return;
-    // A client must stay within its window. A number too far beyond the oldest open one would be
-    // refused.
+    // Stay within the window, because a sequence number too far beyond the oldest open one would be
+    // rejected.
     if (this.#next >= Math.min(...this.#open) + WINDOW) {
       this.#cluster.scheduler.after(20, () => this.#increment(value));
       return;
@@ -195,8 +189,8 @@ class RemoteClient {
       (results) => {
         const came = Buffer.from(results);
         if (answer !== undefined) {
-          // This is a late answer. It may be a refusal, because the client has acknowledged the
-          // first answer. Otherwise it must be the same as the first answer.
+          // A late response must match the first, unless it is a rejection because the client
+          // already acknowledged the first.
           this.#told.repeated++;
           if (came[4] === 0 && !came.equals(answer))
             this.#fail(new CheckFailure("exactly once", `two answers to number ${sequence}`));
@@ -218,7 +212,7 @@ class RemoteClient {
     );
   }
 
-  /** Sends the call again and again until there is an answer, with the same numbers each time. */
+  /** Resends the call with the same sequence numbers until there is a response. */
   #request(
     { batch, sequence, acked }: { readonly batch: Uint8Array; readonly sequence: number; readonly acked: number },
     isAnswered: () => boolean,

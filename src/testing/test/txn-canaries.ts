@@ -1,7 +1,4 @@
-/**
- * Planted bugs in transactions, in reads of the past, in reads with a limit on staleness, and in
- * compaction.
- */
+/** Mutants of transactions, historical reads, bounded-staleness reads and compaction. */
 import { INCREMENTS, PASTS, STALE, TRANSACTIONS } from "../profiles.ts";
 import type { Canary } from "./canaries.ts";
 
@@ -33,7 +30,7 @@ export const TXN_CANARIES: readonly Canary[] = [
     seedsMax: 2,
   },
   {
-    name: "a read sees a transaction of which only some parts are done",
+    name: "a read sees a partially applied transaction",
     edits: [
       {
         file: "core/kv/machine/machine.ts",
@@ -46,7 +43,7 @@ export const TXN_CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "after a crash, a store has only a part of a transaction",
+    name: "a store has only part of a transaction after a crash",
     edits: [
       {
         file: "storage/records/store-format.ts",
@@ -87,7 +84,7 @@ export const TXN_CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "history is compacted by age before it is old",
+    name: "history is compacted by age too early",
     edits: [
       {
         file: "node/data/history-keeper.ts",
@@ -99,7 +96,7 @@ export const TXN_CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "the answer of a read with a limit on staleness is older than the limit",
+    name: "a bounded-staleness read returns data older than its limit",
     edits: [
       {
         file: "node/consensus/reads.ts",
@@ -111,7 +108,7 @@ export const TXN_CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "a read with a limit on staleness does not wait until this member has applied the entries that it needs",
+    name: "a bounded-staleness read does not wait for this member to apply the entries that it needs",
     edits: [
       {
         file: "node/consensus/reads.ts",
@@ -140,7 +137,7 @@ export const TXN_CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "a transaction that only reads gets this member's data, which may be old",
+    name: "a read-only transaction gets this member's possibly stale data",
     edits: [
       {
         file: "client/data/transactions.ts",
@@ -152,7 +149,7 @@ export const TXN_CANARIES: readonly Canary[] = [
     seedsMax: 10,
   },
   {
-    name: "a comparison of a range checks only the first key",
+    name: "a range comparison checks only the first key",
     edits: [
       {
         file: "core/kv/machine/txn-plan.ts",
@@ -176,7 +173,7 @@ export const TXN_CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "the error of a compacted read says that history begins later than it does",
+    name: "a compacted read's error says that history starts later than it does",
     edits: [
       {
         file: "core/kv/machine/machine.ts",
@@ -188,7 +185,7 @@ export const TXN_CANARIES: readonly Canary[] = [
     seedsMax: 5,
   },
   {
-    name: "a read of the past takes this member's last revision for the cluster's",
+    name: "a historical read mistakes this member's latest revision for the cluster's",
     edits: [
       {
         file: "client/data/reads.ts",
@@ -210,7 +207,7 @@ export const TXN_CANARIES: readonly Canary[] = [
     seedsMax: 20,
   },
   {
-    name: "the later pages of a scan show later revisions than the first",
+    name: "later pages of a scan show later revisions than the first",
     edits: [
       {
         file: "client/data/reads.ts",

@@ -21,7 +21,7 @@ function history(...changes: readonly (readonly DataEvent[])[]): DataModel {
 const one = `${ACCOUNTS}1`;
 const two = `${ACCOUNTS}2`;
 
-test("transfers within one change keep the sum, and a transfer in two changes does not", () => {
+test("transfers within one change preserve the sum, and a transfer split across two does not", () => {
   const opened = [put(one, 100), put(two, 100)];
   checkAccounts(
     history(opened, [put(one, 50), put(two, 150)], [{ kind: "delete", key: one, value: "", cause: "request" }, put(two, 200)]),
@@ -36,7 +36,7 @@ test("a counter must grow by one", () => {
   assert.throws(() => checkAccounts(history([put(counter, 1)], [put(counter, 1)]), 0), CheckFailure);
 });
 
-test("a watch that gets only half of a transfer is rejected", () => {
+test("a watch that receives only half of a transfer is rejected", () => {
   const event = (
     key: string,
     value: string,

@@ -1,17 +1,17 @@
 /**
- * The accounts and counters of a simulation. Their values begin with a number. So they can be
- * checked without the model of revisions. The sum of all accounts is the same at every revision
- * that has accounts. Each change of a counter adds one.
+ * A simulation's bank accounts and counters. Their values start with a number, so they can be
+ * checked without the revision model: the accounts have the same sum at every revision in which
+ * they exist, and each change to a counter adds one.
  */
 import { CheckFailure, type DataModel, type ReadValue } from "../checkers/history.ts";
 import type { WatchRecord } from "../checkers/watch-checker.ts";
 
-/** The prefix of all keys that transactions of a simulation use. */
+/** The prefix of all keys used by simulated transactions. */
 export const TXN_PREFIX = "txn/";
 export const ACCOUNTS: string = `${TXN_PREFIX}account/`;
 export const COUNTERS: string = `${TXN_PREFIX}counter/`;
 
-/** Returns a value that begins with the amount and is unique. */
+/** Returns a unique value that starts with the amount. */
 export function balance(amount: number, unique: string): string {
   return `${amount}#${unique}`;
 }
@@ -26,7 +26,7 @@ export function sumOf(values: readonly ReadValue[]): number | undefined {
   return accounts.length === 0 ? undefined : accounts.reduce((sum, { value }) => sum + amountOf(value ?? ""), 0);
 }
 
-/** Checks the sum of the accounts and the steps of the counters at every revision. */
+/** Checks the account total and the counter increments at every revision. */
 export function checkAccounts(model: DataModel, total: number): void {
   const held = new Map<string, number>();
   const counted = new Map<string, number>();
@@ -51,12 +51,12 @@ export function checkAccounts(model: DataModel, total: number): void {
 }
 
 /**
- * Checks the events that a watch of all accounts got. The changes of each revision must add up to
- * zero, or to `total` if that revision has opened the accounts.
+ * Checks the events received by a watch on all accounts. Each revision's changes must sum to zero,
+ * or to `total` for the revision that opened the accounts.
  */
 export function checkWatchedAccounts(watch: WatchRecord, total: number): void {
   if (!ACCOUNTS.startsWith(watch.prefix) || watch.only !== undefined) return;
-  // The sum of the changes. If a revision comes in several batches, they are added together.
+  // The sum of one revision's changes, which may span several batches.
   let sum = 0;
   for (const batch of watch.batches) {
     const fail = (sum: number): never => {

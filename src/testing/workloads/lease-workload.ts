@@ -1,7 +1,7 @@
 /**
- * The holders of leases in a simulation. Each one grants a lease and attaches a few keys to it.
- * Then it keeps the lease alive, renews it by hand, revokes it or lets it expire. After that it
- * begins again with another lease. Everything is recorded for the checks in lease-history.ts.
+ * Simulated lease holders. Each grants a lease and attaches a few keys, then keeps it alive, renews
+ * it manually, revokes it or lets it expire, and starts over with a new lease. Everything is
+ * recorded for the checks in lease-history.ts.
  */
 import type { Client } from "../../client/client.ts";
 import { EngineError } from "../../errors.ts";
@@ -12,16 +12,13 @@ import type { SimRandom } from "../simulated/sim-random.ts";
 import type { Workload } from "./workload.ts";
 
 export interface LeasePlan {
-  /** The number of holders that run beside each node. */
+  /** Number of holders colocated with each node. */
   readonly holdersPerNode: number;
   readonly ttlMsMin: number;
   readonly ttlMsMax: number;
-  /** The share of leases that the node renews by itself. */
+  /** Fraction of leases that the node keeps alive automatically. */
   readonly keptShare: number;
-  /**
-   * Shares of the other leases. Some are renewed by hand for a while, and some are revoked. The
-   * rest expire.
-   */
+  /** Fractions of the other leases that are renewed manually for a while, or revoked. The rest expire. */
   readonly renewedShare: number;
   readonly revokedShare: number;
 }
@@ -52,7 +49,7 @@ export class LeaseWorkload {
     this.#random = options.random;
   }
 
-  /** Starts holders beside a node. They run as long as its process lives. */
+  /** Starts holders in a node's process. They run as long as it lives. */
   attach(node: HolderNode): void {
     for (let count = 0; count < this.#plan.holdersPerNode; count++) this.#goOn(node);
   }
@@ -72,8 +69,7 @@ export class LeaseWorkload {
       this.#hold(node).then(
         () => this.#goOn(node),
         (error: unknown) => {
-          // Faults make calls fail, and that is expected. But these codes must never come from a
-          // correct engine.
+          // Faults are expected to fail calls, but a correct engine never returns these codes.
           if (!EngineError.is(error) || error.code === "INVALID_ARGUMENT" || error.code === "INTERNAL")
             this.#workload.unexpected.push(error as Error);
           this.#goOn(node);
@@ -129,7 +125,7 @@ export class LeaseWorkload {
       await this.#sleep(node, random.below(ttlMs));
       await this.#revoke(record);
     } else if (random.chance(0.5)) {
-      // The lease has expired by now. A late renewal must not find it alive.
+      // The lease has expired by now, so a late renewal must not find it alive.
       await this.#sleep(node, 2 * ttlMs);
       await this.#renew(record, client);
     }

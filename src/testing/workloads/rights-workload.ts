@@ -1,7 +1,8 @@
 /**
- * The users of a simulation. An administrator gives one new user after another the right to one key,
- * and later takes it away. Clients beside all nodes use those rights before and after that, through
- * engine.as() or connect(). Everything is recorded for checkers/rights-checker.ts.
+ * Simulated users, for testing RBAC. An administrator grants a succession of new users permission
+ * on one key each, and later revokes it. Clients on all nodes use those permissions before and
+ * after the revocation, through engine.as() or connect(). Everything is recorded for
+ * checkers/rights-checker.ts.
  */
 import type { Client } from "../../client/client.ts";
 import type { Engine } from "../../client/engine.ts";
@@ -17,20 +18,20 @@ import type { SimRandom } from "../simulated/sim-random.ts";
 import type { Workload } from "./workload.ts";
 
 export interface RightsPlan {
-  /** The average pause between two grants. */
+  /** Mean interval between grants. */
   readonly changeEveryMs: number;
-  /** The average pause between two calls of users beside one node. */
+  /** Mean interval between user calls on one node. */
   readonly thinkMs: number;
   readonly enablesAuth: boolean;
-  /** The share of users who also have a client of connect(). It needs `enablesAuth`. */
+  /** Fraction of users that also have a connect() client. Requires `enablesAuth`. */
   readonly remoteShare: number;
-  /** Each watch must end so soon after its right. */
+  /** Each watch must end within this time of losing its permission. */
   readonly watchEndsMsMax: number | undefined;
 }
 
 /** Every user may write this key, for as long as the user exists. */
 const COMMON_KEY = `${RIGHTS_PREFIX}common`;
-/** So many rights hold at once. Then one of them is revoked. */
+/** Once this many permissions are active, one of them is revoked. */
 const HELD_MAX = 3;
 const CHANGE_TIMEOUT_MS = 500;
 const KINDS: readonly RightUse["kind"][] = ["put", "put", "branch", "linearizable", "lease", "eventual", "eventual", "watch"];
@@ -61,18 +62,18 @@ export class RightsWorkload {
     this.#clients = new SimClients(options.cluster, { announces: false });
   }
 
-  /** Starts the administrator, who works until the workload stops. */
+  /** Starts the administrator, which runs until the workload stops. */
   begin(): void {
     this.#watchOver(this.#administer());
   }
 
-  /** Throws CheckFailure if anything so far was wrong. */
+  /** Throws CheckFailure if there has been a violation so far. */
   check(): void {
     const promises = { clockDrift: this.#clockDrift, watchEndsMsMax: this.#plan.watchEndsMsMax };
     checkRights(this.#rights, this.#cluster.observer!.model, promises);
   }
 
-  /** Starts the calls of users beside a node. They go on as long as its process lives. */
+  /** Starts user calls in a node's process. They continue as long as it lives. */
   attach(node: SimNode, engine: Engine): void {
     const process = node.process!;
     const opening = `${node.name}#${node.boot}`;
@@ -81,7 +82,7 @@ export class RightsWorkload {
       for (const { uses } of this.#rights)
         for (const use of uses) if (use.node === opening) use.end = Math.min(use.end, this.#workload.now());
     });
-    // No call waits for another. So a member without a majority gets as many as the others.
+    // Calls do not wait for one another, so a member without a quorum gets as many as the others.
     const goOn = (): void => {
       if (this.#workload.isStopped) return;
       process.applicationClock.setTimer(random.fraction() * 2 * this.#plan.thinkMs, goOn);
@@ -98,7 +99,7 @@ export class RightsWorkload {
     work.catch((error: unknown) => this.#noteError(error));
   }
 
-  /** Faults make calls fail. But some errors must never come from a correct engine. */
+  /** Faults are expected to fail calls, but a correct engine never returns certain errors. */
   #noteError(error: unknown): void {
     if (!EngineError.is(error) || error.code === "INVALID_ARGUMENT" || error.code === "INTERNAL")
       this.#workload.unexpected.push(error as Error);
@@ -126,7 +127,7 @@ export class RightsWorkload {
     use.end = Math.min(use.end, this.#workload.now());
   }
 
-  /** Resolves with the newest revision whose data the answer has. */
+  /** Resolves with the newest revision whose data appears in the response. */
   async #call({ kind, value = "", node = "remote" }: RightUse, client: Client, key: string): Promise<number> {
     const { timeoutMs } = this.#workload.options;
     if (kind === "put" || kind === "watch") return this.#write(node, key, value, () => client.put(key, value, { timeoutMs }));
@@ -144,7 +145,7 @@ export class RightsWorkload {
     return (await read())?.modRevision ?? 0;
   }
 
-  /** Records a write for the check of linearizability, too. Rejects as the write does. */
+  /** Performs a write and also records it for the linearizability check. Rejects if the write does. */
   async #write(node: string, key: string, value: string, write: () => Promise<{ readonly revision: number }>): Promise<number> {
     const operation: Operation = {
       client: "user",
@@ -178,7 +179,7 @@ export class RightsWorkload {
       await this.#insist({ kind: "enable", secret: "5".repeat(32) });
     }
     while (!this.#workload.isStopped) {
-      // A run that has gone wrong ends early.
+      // End a failing run early.
       this.check();
       await this.#grant();
       await this.#sleep(this.#random.fraction() * 2 * changeEveryMs);
@@ -188,9 +189,10 @@ export class RightsWorkload {
   }
 
   /**
-   * Sends a change until it is known to be applied, and resolves with a revision that was reached
-   * then. It is the exact one, unless an earlier try was applied without an answer. `beside` runs in
-   * the tick of each try. The result is Infinity if the workload stops before.
+   * Retries a change until it is known to be applied, and resolves with a revision reached by then.
+   * That is the exact revision, unless an earlier attempt was applied without a response. `beside`
+   * runs in the same event-loop tick as each attempt. Resolves with Infinity if the workload stops
+   * first.
    */
   async #insist(change: AccountChange, beside?: (node: SimNode, engine: Engine) => void): Promise<number> {
     while (!this.#workload.isStopped) {
@@ -216,7 +218,7 @@ export class RightsWorkload {
   }
   /* oxlint-enable no-await-in-loop */
 
-  /** A grant that fails is given up, because a second try might be overtaken by the first. */
+  /** A failed grant is abandoned, because a retry might be overtaken by the first attempt. */
   async #grant(): Promise<void> {
     const user = `u${++this.#names}`;
     const key = `${RIGHTS_PREFIX}${user}/`;
@@ -246,7 +248,8 @@ export class RightsWorkload {
       { kind: "revokePermission", role: user, key, end },
     ]);
     right.revokeCalledAt = this.#workload.now();
-    // The application writes the key right behind the revocation. The user must not see that.
+    // The application writes the key immediately after the revocation. The user must not see that
+    // write.
     right.lastRevision = await this.#insist(change, ({ name, boot }, engine) => {
       const value = `secret-${++this.#names}`;
       this.#watchOver(this.#write(`${name}#${boot}`, key, value, () => engine.put(key, value, { timeoutMs: CHANGE_TIMEOUT_MS })));
@@ -256,7 +259,7 @@ export class RightsWorkload {
     this.counts.rightRevoked++;
   }
 
-  /** Makes a call beside any node that runs. Resolves with undefined if it fails, or its process ends. */
+  /** Makes a call on any running node. Resolves with undefined if it fails or its process exits. */
   #anywhere<T>(call: (node: SimNode, engine: Engine) => Promise<T>): Promise<T | undefined> {
     const nodes = this.#cluster.nodes.filter(({ process, engine }) => process?.isRunning === true && engine !== undefined);
     if (nodes.length === 0) return Promise.resolve(undefined);

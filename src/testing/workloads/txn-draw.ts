@@ -1,6 +1,6 @@
 /**
- * Draws the transactions and ranges that clients of a simulation ask for. They are valid for any
- * data. No transaction puts the same key twice, whichever branch it takes.
+ * Generates random transactions and ranges for simulated clients. They are valid for any data, and
+ * no transaction puts the same key twice on any branch.
  */
 import type { Op, Txn } from "../../client/transaction.ts";
 import { ACCOUNTS, TXN_PREFIX } from "./accounts.ts";
@@ -15,7 +15,7 @@ export interface TxnDrawOptions {
   readonly random: SimRandom;
   readonly keys: number;
   readonly accounts: number;
-  /** Returns the present revision of the member that is furthest ahead. */
+  /** Returns the current revision of the member that is furthest ahead. */
   readonly revision: () => number;
   readonly uniqueValue: (client: string) => string;
 }
@@ -30,9 +30,9 @@ export class TxnDraw {
   }
 
   /**
-   * Draws a transaction. It puts each key at most once, whichever branch it takes. A branch that
-   * may delete keys also puts a unique value, so that its change can be recognized. `puts` has all
-   * values that it may put.
+   * Draws a transaction that puts each key at most once on any branch. A branch that may delete
+   * keys also puts a unique value, to make its change identifiable. `puts` lists all values that it
+   * may put.
    */
   txn(client: string): { readonly txn: Txn; readonly puts: readonly string[] } {
     const random = this.#random;
@@ -81,7 +81,7 @@ export class TxnDraw {
       failure: branch(depth),
     });
     if (random.chance(0.15)) {
-      // This transaction only reads.
+      // A read-only transaction.
       const reads = Array.from({ length: 1 + random.below(3) }, (): Op =>
         random.chance(0.5) ? { get: this.key() } : { range: { prefix: random.pick([TXN_PREFIX, ACCOUNTS]) }, ...this.wish() },
       );
@@ -89,7 +89,7 @@ export class TxnDraw {
     }
     const { compare, success = [], failure = [] } = whole(0);
     const key = free.pop();
-    // This range has one key, which the transaction does not put.
+    // This range covers one key, which the transaction does not put.
     const sweep: Op[] =
       key !== undefined && free.length === 0 ? [{ delete: { start: key, end: `${key}~` }, prevKv: random.chance(0.5) }] : [];
     return {
@@ -140,7 +140,7 @@ export class TxnDraw {
     };
   }
 
-  /** Draws a revision. It can be recent, old or in the future, and even below 1. */
+  /** Draws a revision that may be recent, old, in the future, or even below 1. */
   pastRevision(): number {
     const random = this.#random;
     const now = this.#options.revision();

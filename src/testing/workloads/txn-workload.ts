@@ -1,9 +1,8 @@
 /**
- * The clients of a simulation that use more than plain calls. They run transactions, also nested
- * ones, and transfers between accounts, which never change the sum. They update counters. They read
- * ranges, counts and scans with all options, also in the past and with a limit on staleness. They
- * compact history. All their keys have a prefix of their own, and every call is recorded for the
- * checks.
+ * Simulated clients that go beyond plain calls. They run transactions, including nested ones, and
+ * transfers that preserve the account total. They update counters, compact history, and issue
+ * ranges, counts and scans with all options, including historical and bounded-staleness reads.
+ * Their keys share a dedicated prefix, and every call is recorded for the checks.
  */
 import type { Consistency } from "../../node/context/boundary.ts";
 import type { RangeResult, KeyMeta, KeyValue } from "../../client/kv.ts";
@@ -17,25 +16,25 @@ import type { OpAnswer, RangeWish, TxnAnswer } from "../checkers/txn-model.ts";
 
 export interface TxnPlan {
   readonly clientsPerNode: number;
-  /** The average pause between an answer and the next call of the same client. */
+  /** Mean delay between a response and the same client's next call. */
   readonly thinkMs: number;
   readonly keys: number;
   readonly accounts: number;
-  /** Shares of all calls. The rest are reads. */
+  /** Fractions of all calls. The rest are reads. */
   readonly transferShare: number;
   readonly txnShare: number;
   readonly updateShare: number;
   readonly incrementShare?: number;
   readonly plainShare: number;
   readonly compactShare: number;
-  /** Shares of the reads. */
+  /** Fractions of the reads. */
   readonly pastShare: number;
   readonly eventualShare: number;
   readonly leaseShare: number;
   readonly watchesPerNode: number;
 }
 
-/** The amount in each account when the accounts are opened. */
+/** The opening balance of each account. */
 const OPENED_WITH = 100;
 /** Clocks are rounded to whole milliseconds in several places. */
 const ROUNDING_MS = 3;
@@ -48,8 +47,8 @@ export class TxnWorkload {
   readonly #draw: TxnDraw;
   readonly #drift: number;
   /**
-   * The revisions to which somebody has asked to compact, and when. History before them may be
-   * missing although it is not old.
+   * The requested compaction revisions, and when they were requested. History before them may be
+   * missing even if it is not old.
    */
   readonly compactions: { readonly revision: number; readonly at: number }[] = [];
   #clients = 0;
@@ -73,7 +72,7 @@ export class TxnWorkload {
     this.#drift = options.clockDrift;
   }
 
-  /** The sum of all accounts, if they are open. */
+  /** The sum of all accounts, once they are open. */
   get total(): number {
     return this.#plan.accounts * OPENED_WITH;
   }
@@ -127,7 +126,7 @@ export class TxnWorkload {
     });
   }
 
-  /** Adds one to a counter. The value begins with the count. */
+  /** Adds one to a counter. The value starts with the count. */
   #update(caller: Caller): Promise<void> {
     const key = `${COUNTERS}${this.#random.below(COUNTER_KEYS)}`;
     const { client, timeoutMs } = caller;
@@ -149,7 +148,7 @@ export class TxnWorkload {
     });
   }
 
-  /** Adds an amount that nobody else adds, by a call of its own or in a transaction. */
+  /** Adds a unique amount, either as a standalone call or in a transaction. */
   #increment(caller: Caller): Promise<void> {
     const key = `${TXN_PREFIX}sum/${this.#random.below(COUNTER_KEYS)}`;
     const by = ++this.#increments;
@@ -167,7 +166,7 @@ export class TxnWorkload {
 
   #compact(caller: Caller): Promise<void> {
     // A compaction to a future revision could be applied in the same event as the revisions that it
-    // removes. Then the checks would never see them.
+    // removes, which the checks would then never see.
     const revision = Math.max(1, Math.min(this.#draw.pastRevision(), this.#revision()));
     this.compactions.push({ revision, at: this.#workload.now() });
     return caller.record({ kind: "compact", revision }, {}, async () => {
@@ -177,8 +176,8 @@ export class TxnWorkload {
   }
 
   /**
-   * Moves an amount from one account to another. An account that becomes empty may be deleted. If
-   * neither account exists, this opens all accounts.
+   * Transfers an amount between two accounts, and may delete one that becomes empty. If neither
+   * account exists, opens all accounts.
    */
   async #transfer(caller: Caller): Promise<void> {
     const random = this.#random;
@@ -259,8 +258,8 @@ export class TxnWorkload {
     const operation = {
       consistency,
       ...(minRevision === undefined ? {} : { minRevision }),
-      // If the machine has slept and its wall clock was changed, it cannot know how much time has
-      // passed. So the staleness is not checked.
+      // A machine that was suspended and had its wall clock changed cannot know how much time has
+      // passed, so staleness is not checked.
       ...(stalenessMsMax === undefined || (machine.sleeps > 0 && machine.wallOffsetMs !== 0)
         ? {}
         : { staleMsMax: stalenessMsMax / (1 - this.#drift) + ROUNDING_MS }),
@@ -321,7 +320,7 @@ export class TxnWorkload {
     }
   }
 
-  /** Checks the sum of the accounts, if the answer has all of them. */
+  /** Checks the account total if the response includes all accounts. */
   #checkSum(prefix: string, wish: RangeWish, values: readonly ReadValue[], revision: number): void {
     const { limit = 0, keysOnly, minModRevision, maxModRevision, minCreateRevision, maxCreateRevision } = wish;
     const isWhole =
@@ -338,7 +337,7 @@ export class TxnWorkload {
   }
 }
 
-/** One call of one client. */
+/** One call by one client. */
 class Caller {
   readonly node: WorkloadNode;
   readonly name: string;
@@ -384,7 +383,7 @@ function valueOf(kv: KeyMeta, keysOnly: boolean): ReadValue {
   return { key, value: "", modRevision, createRevision, version };
 }
 
-/** Converts an answer to the form that the model uses. */
+/** Converts a response to the model's representation. */
 export function answerOf(txn: Txn, { succeeded, revision, results }: TxnResult): TxnAnswer {
   const ops = (succeeded ? txn.success : txn.failure) ?? [];
   const all: readonly unknown[] = results;

@@ -1,7 +1,7 @@
 /**
- * The applications of a simulated cluster. Clients beside each node write, read and watch a few
- * keys. Every call and every answer is recorded for the checkers. Each value is unique, so it shows
- * which write has made it.
+ * The applications of a simulated cluster: clients on each node that write, read and watch a few
+ * keys. Every call and response is recorded for the checkers. Each value is unique, so it
+ * identifies the write that produced it.
  */
 import type { Client } from "../../client/client.ts";
 import type { KeyValue } from "../../client/kv.ts";
@@ -15,27 +15,27 @@ import type { WatchedBatch, WatchRecord } from "../checkers/watch-checker.ts";
 
 export interface WorkloadOptions {
   readonly clientsPerNode: number;
-  /** The average pause between an answer and the next call of the same client. */
+  /** Mean delay between a response and the same client's next call. */
   readonly thinkMs: number;
   readonly keys: number;
-  /** Shares of all calls. The rest are reads. */
+  /** Fractions of all calls. The rest are reads. */
   readonly writeShare: number;
   readonly ttlShare: number;
   readonly leaseReadShare: number;
   readonly eventualReadShare: number;
-  /** The share of values that get up to twice `bigBytes` bytes. */
+  /** Fraction of values that are padded to as much as twice `bigBytes` bytes. */
   readonly bigShare: number;
   readonly bigBytes: number;
   readonly timeoutMs: number;
   readonly watchesPerNode: number;
 }
 
-/** The prefix of keys that can expire. The second check, key by key, leaves them out. */
+/** The prefix of keys that can expire. The per-key linearizability check skips them. */
 export const TTL_PREFIX = "ttl/";
 const KEY_PREFIX = "key/";
 const WATCHED: readonly string[] = [KEY_PREFIX, KEY_PREFIX, TTL_PREFIX, `${KEY_PREFIX}1`];
 
-/** The node beside which clients run. */
+/** The node with which clients are colocated. */
 export interface WorkloadNode {
   readonly name: string;
   readonly boot: number;
@@ -55,7 +55,7 @@ export class Workload {
   readonly operations: Operation[] = [];
   readonly watches: WatchRecord[] = [];
   readonly counts: WorkloadCounts = { calls: 0, answered: 0, unknown: 0, refused: 0, watched: 0 };
-  /** Errors that no client may ever get. The first one ends the simulation. */
+  /** Errors that no client should ever see. The first one ends the simulation. */
   readonly unexpected: Error[] = [];
   readonly #scheduler: SimScheduler;
   readonly #random: SimRandom;
@@ -77,14 +77,14 @@ export class Workload {
     this.#revision = options.revision;
   }
 
-  /** Starts clients and watches beside a node. They run as long as its process lives. */
+  /** Starts clients and watches in a node's process. They run as long as it lives. */
   attach(node: WorkloadNode): void {
     for (let count = 0; count < this.#options.clientsPerNode; count++)
       new WorkloadClient(this, node, `c${++this.#clients}`).start();
     for (let count = 0; count < this.#options.watchesPerNode; count++) this.watch(node, this.#random, WATCHED);
   }
 
-  /** Stops new calls. Calls that are under way go on. */
+  /** Stops new calls. Calls in flight continue. */
   stop(): void {
     this.#stopped = true;
   }
@@ -111,7 +111,7 @@ export class Workload {
     return bigShare > 0 && this.#random.chance(bigShare) ? value.padEnd(this.#random.below(2 * bigBytes), ".") : value;
   }
 
-  /** Records a call, and its answer when it comes. */
+  /** Records a call and, when it arrives, its response. */
   async record(operation: Operation, answer: () => Promise<number | undefined>): Promise<void> {
     this.counts.calls++;
     this.operations.push(operation);
@@ -140,7 +140,7 @@ export class Workload {
     }
   }
 
-  /** Watches one of the prefixes until the process ends. */
+  /** Watches one of the prefixes until the process exits. */
   watch(node: WorkloadNode, random: SimRandom, prefixes: readonly string[]): void {
     const wantsPast = random.chance(0.5);
     const past = 2 + random.below(Math.max(1, this.#revision()));
@@ -173,7 +173,7 @@ export class Workload {
     node.process.onKill(() => {
       record.isLive = false;
     });
-    // Some readers are slow, so that the node has to wait for them before it sends more.
+    // Some readers are slow, to put backpressure on the node.
     const slowMs = random.chance(0.3) ? random.below(200) : 0;
     this.#follow(record, watch, wantsPast ? past : undefined, slowMs, node.process).catch((error: unknown) => {
       record.isLive = false;
@@ -189,17 +189,17 @@ export class Workload {
     for await (const batch of watch) {
       this.counts.watched++;
       record.batches.push(watchedBatch(batch));
-      // At this moment the node may have more events for this watch.
+      // The node may have more events pending for this watch at this point.
       if (slowMs > 0 && record.batches.length % 4 === 0) await watch.requestProgress();
       if (slowMs > 0 && !this.#stopped)
         await new Promise<void>((resolve) => void process.applicationClock.setTimer(slowMs, resolve));
     }
-    // Nobody closes these watches. So a watch that ends without an error was ended by its node.
+    // These watches are never closed, so one that ends without an error was ended by its node.
     record.isLive = false;
   }
 }
 
-/** Converts a batch of a watch to the form that the checkers use. */
+/** Converts a watch batch to the checkers' representation. */
 export function watchedBatch(batch: WatchBatch): WatchedBatch {
   if (batch.kind === "progress") return { kind: "progress", revision: batch.revision };
   if (batch.kind === "reset") {
@@ -226,7 +226,7 @@ export function watchedBatch(batch: WatchBatch): WatchedBatch {
 }
 
 /**
- * Converts a key-value pair to the form that the checkers use. A missing key has an undefined value
+ * Converts a key-value pair to the checkers' representation. A missing key has an undefined value
  * and zeros.
  */
 export function readValue(key: string, kv: KeyValue | undefined): ReadValue {
@@ -234,7 +234,7 @@ export function readValue(key: string, kv: KeyValue | undefined): ReadValue {
   return { key: kv.key, value: kv.text(), modRevision: kv.modRevision, createRevision: kv.createRevision, version: kv.version };
 }
 
-/** A client that makes one call after the other, with pauses in between. */
+/** A client that makes sequential calls, with pauses in between. */
 class WorkloadClient {
   readonly #workload: Workload;
   readonly #name: string;
@@ -286,7 +286,7 @@ class WorkloadClient {
     const { random, options } = this.#workload;
     const { timeoutMs } = options;
     const number = random.below(options.keys);
-    // Sometimes a put without a time to live replaces a key that has one.
+    // Sometimes a put without a TTL overwrites a key that has one.
     if (random.chance(options.ttlShare))
       return this.#put(`${TTL_PREFIX}${number}`, random.chance(0.8) ? 50 + random.below(3_000) : undefined);
     const key = `${KEY_PREFIX}${number}`;

@@ -1,7 +1,7 @@
 /**
- * Certificates for tests, valid for a hundred years. One authority has signed a member's
- * certificate for loopback and "members.test", and one for another host. A second authority is not
- * trusted. The keys are public and protect nothing.
+ * Test certificates, valid for 100 years. One CA has signed a member certificate for loopback and
+ * "members.test", and one for another host. A second CA is untrusted. The keys are public and
+ * protect nothing.
  */
 import type { TlsConfig } from "../peer-tls.ts";
 
@@ -31,7 +31,7 @@ h+nHVdwbi1LmZb7kXHgCIDZv0JRN9vpr9QjJr/Ekg2K7H1SJKK2QG2EDXRbm16HE
 -----END CERTIFICATE-----
 `;
 
-/** The certificate that every member of a test may use. */
+/** The certificate that any test member can use. */
 export const MEMBER_TLS: TlsConfig = {
   ca: AUTHORITY,
   cert: `-----BEGIN CERTIFICATE-----
@@ -55,7 +55,7 @@ D9OMosN13ORQ9C/AV2MEvchzegeH8x/iUg321ICxPaFyWlzNrfHX9JnR
 `,
 };
 
-/** A certificate of the same authority for another host. */
+/** A certificate from the same CA for another host. */
 export const ELSEWHERE_TLS: TlsConfig = {
   ca: AUTHORITY,
   cert: `-----BEGIN CERTIFICATE-----
@@ -78,7 +78,7 @@ UNuVu3RKFh968nOXUnO6WNXIPW6gcPATwVxoPX81SLh5hvMkYLHjX2Ey
 `,
 };
 
-/** A certificate of the other authority, which its holder trusts. */
+/** A certificate from the other CA, which its holder trusts. */
 export const STRANGER_TLS: TlsConfig = {
   ca: STRANGER_AUTHORITY,
   cert: `-----BEGIN CERTIFICATE-----
@@ -101,10 +101,7 @@ L3UhE2EC+9azKWn5RGXN15UE2+HCAhhKVl8Ii1ReIRYiSYUJ4CnFV21m
 `,
 };
 
-/**
- * One certificate for where a member is dialled, which is good for servers alone, and one for
- * where it dials, good for clients alone.
- */
+/** A server-only certificate for accepting connections, and a client-only one for dialing. */
 export const SPLIT_TLS: TlsConfig & {
   readonly cert: string;
   readonly key: string;

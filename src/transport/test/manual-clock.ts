@@ -1,6 +1,6 @@
 /**
- * A clock that moves only when a test moves it. Deferred functions run at the end of the event
- * loop's turn, as with the real clock.
+ * A clock that advances only when a test advances it. As with the real clock, deferred functions
+ * run at the end of the event-loop iteration.
  */
 import type { Clock, Timer } from "../../host/clock.ts";
 
@@ -31,19 +31,19 @@ export class ManualClock implements Clock {
     setImmediate(run);
   }
 
-  /** The number of waiting timers. */
+  /** Number of pending timers. */
   get waiting(): number {
     return this.#timers.size;
   }
 
-  /** The time until the next timer is due. It is infinite if there is none. */
+  /** Time until the next timer is due, or Infinity if there is none. */
   get untilNextMs(): number {
     let soonestMs = Number.POSITIVE_INFINITY;
     for (const { dueMs } of this.#timers) soonestMs = Math.min(soonestMs, dueMs - this.#nowMs);
     return soonestMs;
   }
 
-  /** Moves the clock and runs the timers that become due, in the order of their times. */
+  /** Advances the clock, firing due timers in time order. */
   advance(byMs: number): void {
     const untilMs = this.#nowMs + byMs;
     for (;;) {

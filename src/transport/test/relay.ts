@@ -1,6 +1,6 @@
 /**
- * A cable that a test can cut. It relays connections to a member, so that one direction between
- * two members can be broken or frozen by itself.
+ * A TCP relay to a member that a test can cut, so that one direction between two members can be
+ * broken or frozen independently.
  */
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
 
@@ -9,7 +9,7 @@ export class Relay {
   readonly #sockets = new Set<Socket>();
   readonly #toTarget = new WeakSet<Socket>();
   #isCut = false;
-  /** The number of connections that came in, also while the cable was cut. */
+  /** Number of incoming connections, including those made while cut. */
   dials = 0;
   readonly #server: Server = createServer((near) => {
     this.dials += 1;
@@ -36,7 +36,7 @@ export class Relay {
     return `127.0.0.1:${(this.#server.address() as AddressInfo).port}`;
   }
 
-  /** Breaks all connections, and every new one until mend() is called. */
+  /** Breaks all connections, and every new one until mend(). */
   cut(): void {
     this.#isCut = true;
     for (const socket of this.#sockets) socket.destroy();
@@ -46,7 +46,7 @@ export class Relay {
     this.#isCut = false;
   }
 
-  /** Keeps the connections open, but they carry nothing any more. */
+  /** Keeps the connections open but stops forwarding data. */
   freeze(): void {
     for (const socket of this.#sockets) {
       socket.unpipe();
@@ -54,7 +54,7 @@ export class Relay {
     }
   }
 
-  /** The open connections still reach the member, but nothing comes back on them. */
+  /** Keeps forwarding to the member on open connections, but drops its responses. */
   dropAnswers(): void {
     for (const socket of this.#sockets) if (this.#toTarget.has(socket)) socket.unpipe().resume();
   }

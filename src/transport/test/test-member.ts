@@ -1,7 +1,4 @@
-/**
- * A member for tests: a real transport on loopback, with a list of everything that it has
- * reported.
- */
+/** A test member: a real transport on loopback that records everything it reports. */
 import assert from "node:assert/strict";
 import { connect, createServer, type AddressInfo, type Server, type Socket } from "node:net";
 import { createNodeClock } from "../../host/node-clock.ts";
@@ -17,7 +14,7 @@ export interface Received {
   readonly text: string;
 }
 
-/** Returns the id of the test's member with this number. */
+/** Returns the ID of the test member with the given number. */
 export function idOf(number: number): string {
   return number.toString(16).padStart(16, "0");
 }
@@ -51,7 +48,7 @@ export class TestMember {
   /** The reports in order: "up ID", "down ID" or "refused ID: REASON". */
   readonly reports: string[] = [];
   readonly refusedCallers: RefusedCaller[] = [];
-  /** The hellos by peer. */
+  /** Handshakes, by peer. */
   readonly hellos: Map<string, Hello> = new Map();
   hello: Hello;
   judge: (hello: Hello) => string | undefined = () => undefined;
@@ -72,7 +69,7 @@ export class TestMember {
     return this.#transport;
   }
 
-  /** The member as a peer of others. */
+  /** This member's address, as its peers see it. */
   get address(): PeerAddress {
     assert.ok(this.transport.listening !== undefined);
     return { id: this.id, address: this.transport.listening };
@@ -101,7 +98,7 @@ export class TestMember {
     return this;
   }
 
-  /** Resolves once `holds` returns true. It is called after each report. */
+  /** Resolves once `holds` returns true, checking after each report. */
   async until(holds: () => boolean): Promise<void> {
     while (!holds()) await new Promise<void>((resolve) => this.#waiting.push(resolve));
   }
@@ -128,23 +125,20 @@ export class TestMember {
   }
 }
 
-/**
- * Waits for some turns of the event loop. That is long enough for bytes on loopback to be read,
- * answered and read again.
- */
+/** Waits for enough event-loop iterations for a round trip on loopback. */
 export async function turns(count = 20): Promise<void> {
   for (let i = 0; i < count; i += 1) await new Promise<void>((resolve) => setImmediate(resolve));
 }
 
 /**
- * Resolves once `holds` returns true. It is called after each turn of the event loop. If that
- * never happens, the timeout of the test ends the wait.
+ * Resolves once `holds` returns true, checking after each event-loop iteration. Only the test's
+ * timeout ends a wait that never succeeds.
  */
 export async function eventually(holds: () => boolean): Promise<void> {
   while (!holds()) await new Promise<void>((resolve) => setImmediate(resolve));
 }
 
-/** The other end of a link, controlled by the test. It can send anything to a member. */
+/** The test-controlled end of a peer connection, which can send anything to a member. */
 export class RawPeer {
   readonly socket: Socket;
   readonly frames: { readonly lane: FrameLane; readonly body: Uint8Array }[] = [];
@@ -186,7 +180,7 @@ export class RawPeer {
   }
 }
 
-/** Listens like a member and hands each accepted connection to the test. */
+/** Listens like a member and passes each accepted connection to the test. */
 export class RawListener {
   readonly peers: RawPeer[] = [];
   readonly #server: Server = createServer((socket) => {

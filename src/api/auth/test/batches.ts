@@ -1,4 +1,4 @@
-/** Packs and applies the commands of drawn requests. */
+/** Encodes and applies the commands of generated requests. */
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../../core/batch.ts";
 import { CommandBatch } from "../../../core/kv/commands/command.ts";
 import type { KvMachine } from "../../../core/kv/machine/machine.ts";
@@ -16,7 +16,7 @@ export function packCommands(add: AddCommands): { commands: Uint8Array; count: n
   return { commands: record.subarray(BATCH_PREFIX_BYTES), count, callers };
 }
 
-/** Applies the commands in slices of this many records. Returns why the first one was refused. */
+/** Applies the commands, `slice` records at a time. Returns why the first command was rejected. */
 export function applyCommands(machine: KvMachine, add: AddCommands, slice = 1_000): string | undefined {
   machine.begin(
     { index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: FEATURE_LEVEL, ...packCommands(add) },

@@ -1,7 +1,8 @@
 /**
- * Compares the real decisions with those of simple-accounts.ts. Users and roles change at random,
- * through commands of a real machine. After each change, callers of all kinds make drawn requests.
- * Some requests use leases, whose keys only the machine knows, so the machine applies those.
+ * Compares real authorization decisions with those of the reference model in simple-accounts.ts.
+ * Users and roles change at random through commands applied to a real state machine, and after each
+ * change callers of every kind issue random requests. Requests that use leases are applied too,
+ * because only the state machine knows a lease's keys.
  */
 import { inspect } from "node:util";
 import { bytesOfMapKey } from "../../../core/bytes.ts";
@@ -29,7 +30,7 @@ interface BothCallers {
   readonly simple: SimpleCaller;
 }
 
-/** Returns how often each verdict came. Throws at the first decision on which the two versions differ. */
+/** Returns the count of each verdict. Throws at the first decision that differs from the model. */
 export function simulate(options: { readonly seed: number; readonly decisions: number }): Readonly<Record<Verdict, number>> {
   const comparison = new Comparison(options.seed);
   while (comparison.decisions < options.decisions) comparison.round();
@@ -43,7 +44,7 @@ class Comparison {
   readonly #machine = new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }) });
   readonly #simple = new SimpleAccounts();
   readonly #callers: BothCallers[];
-  /** The machine remembers who was allowed to use a lease. So a user stays until it is refused. */
+  /** The state machine caches who was allowed to use a lease, so the same user is kept until denied. */
   #leaseUser: BothCallers;
   /** The lease of each key that has one. */
   readonly #leases = new Map<string, string>();
@@ -59,7 +60,7 @@ class Comparison {
     const change = this.#drawChange();
     applyCommands(this.#machine, (batch) => batch.changeAccounts(change));
     this.#simple.apply(change);
-    // The other callers stay, so that their tokens grow old.
+    // Keep the other callers so that their tokens become stale.
     this.#callers[this.#random.below(CALLERS)] = this.#drawCaller();
     for (let count = 0; count < REQUESTS_A_CHANGE; count++) {
       const { needs, wishes } = new RequestDraw(this.#random).draw();
@@ -79,13 +80,13 @@ class Comparison {
   }
 
   /**
-   * Uses a lease, which needs the right to write all its keys. Without a caller, the application
-   * does it.
+   * Uses a lease, which requires write permission on all its keys. With no caller, acts as the
+   * application.
    */
   #useLease(caller: BothCallers | undefined): void {
     const random = this.#random;
     const lease = random.pick(LEASES);
-    // Most keys of a lease lie close together, so that some user may write all of them.
+    // Cluster most of a lease's keys so that some user can write all of them.
     const key = random.pick(random.chance(0.95) ? UNIVERSE.filter((each) => each[0] === "/0"[LEASES.indexOf(lease)]) : UNIVERSE);
     const leased = [...this.#leases].flatMap(([each, id]) => (id === lease ? [each] : []));
     const kind = random.chance(0.02) ? "revoke" : random.pick(["put", "put", "put", "txn", "renew"] as const);

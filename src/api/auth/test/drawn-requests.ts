@@ -1,6 +1,7 @@
 /**
- * Draws requests of every way in. Each comes in two forms: what the real code says that it needs, after
- * it was packed and read again, and its wishes for simple-accounts.ts, as docs/auth.md lists them.
+ * Generates random requests for every entry point. Each has two forms: the required permissions
+ * that the real code derives after an encoding round trip, and the accesses that docs/auth.md
+ * specifies, as input for simple-accounts.ts.
  */
 import { needsOfCall } from "../../../client/auth/call-needs.ts";
 import { ByteWriter, bytesOfMapKey, type KeyInterval } from "../../../core/bytes.ts";
@@ -41,7 +42,7 @@ const ASKED = { call: 1, timeoutMs: 1, consistency: "linearizable", minRevision:
 
 type Accesses = readonly ("read" | "write")[];
 
-/** Draws one request. Each method that draws a part of it notes the wishes of that part. */
+/** Generates one request. Each method records the accesses required by the part that it generates. */
 export class RequestDraw {
   readonly #random: SimRandom;
   readonly #wishes: Wish[] = [];
@@ -71,7 +72,7 @@ export class RequestDraw {
     return bytesOfMapKey(key);
   }
 
-  /** It may be empty, reversed, and open at either end. */
+  /** The interval may be empty, reversed, or unbounded at either end. */
   #interval(accesses: Accesses): KeyInterval {
     const random = this.#random;
     const start = random.chance(0.1) ? "" : random.pick(NAMED_KEYS);
@@ -97,7 +98,7 @@ export class RequestDraw {
     return { key: bytesOfMapKey(from), range_end: bytesOfMapKey(end) };
   }
 
-  /** Draws a name, and wishes for all keys that begin with it and `behind`. */
+  /** Picks a name and records an access to all keys prefixed with that name plus `behind`. */
   #prefix(accesses: Accesses, behind: string): Uint8Array {
     const name = this.#random.chance(0.1) ? "" : this.#random.pick(NAMED_KEYS);
     this.#wish(
@@ -158,7 +159,7 @@ export class RequestDraw {
     return writer.take();
   }
 
-  /** Draws a command of the log. */
+  /** Generates a log command. */
   #command(): readonly Need[] {
     const prevKv = this.#random.chance(0.3);
     const written = prevKv ? BOTH : WRITE;
@@ -193,7 +194,7 @@ export class RequestDraw {
     return needsOfCommand(reader);
   }
 
-  /** Draws a call to the node, as engine.as() and connect() make them. */
+  /** Generates a node call, as issued by engine.as() and connect(). */
   #call(): readonly Need[] {
     const reads = (): object => {
       const batch = this.#is("user", new ReadBatch());
@@ -248,7 +249,7 @@ export class RequestDraw {
     return name;
   }
 
-  /** Draws a request of gRPC. */
+  /** Generates a gRPC request. */
   #method(): readonly Need[] {
     const random = this.#random;
     const txn = (): readonly Need[] => needsOfMethod(KV, "Txn", this.#etcdTxn(0));

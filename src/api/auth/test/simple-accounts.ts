@@ -1,31 +1,32 @@
 /**
- * A second version of users, roles and decisions, as simple as it can be. It shares no code with the
- * real one. It knows no intervals: a request lists every key that it touches, out of a small universe.
+ * A minimal reference model of users, roles and authorization that shares no code with the real
+ * implementation. It has no intervals: a request lists every key that it touches from a small
+ * universe.
  */
 import type { AccountChange } from "../../../core/kv/accounts/account-change.ts";
 import type { Grant } from "../../../core/kv/accounts/grants.ts";
 
-/** The lowest and the highest byte, and the two between which the keys of a lock lie. */
+/** The lowest and highest bytes, and the two that delimit a lock's keys. */
 const BYTES = ["\0", "/", "0", "\u00FF"];
 const longer = (keys: readonly string[]): string[] => keys.flatMap((key) => BYTES.map((byte) => key + byte));
 
-/** Permissions and requests name only these keys. Each character is one byte. */
+/** The only keys that permissions and requests mention. Each character is one byte. */
 export const NAMED_KEYS: readonly string[] = [...BYTES, ...longer(BYTES)];
 /**
- * A gap between permissions begins at a named key, or at that key with a zero byte behind it. So if
- * all of these keys in an interval are allowed, then all keys of any length in it are.
+ * A gap between permissions starts at a named key, or at that key followed by a zero byte.
+ * Therefore, if all of these keys in an interval are allowed, so is every key of any length in it.
  */
 export const UNIVERSE: readonly string[] = [...NAMED_KEYS, ...longer(longer(BYTES))];
 
 export type Verdict = "allowed" | "noUser" | "badToken" | "denied";
 
-/** One thing that a request asks for. Asking for no key at all is denied, as in etcd. */
+/** One access that a request requires. As in etcd, access to an empty set of keys is denied. */
 export type Wish =
   | { readonly access: "read" | "write"; readonly keys: readonly string[] }
   | { readonly access: "user" | "admin" }
   | { readonly access: "self" | "role"; readonly name: string };
 
-/** A token is good until somebody says that it is not. */
+/** A token is valid until explicitly invalidated. */
 export interface SimpleToken {
   isGood: boolean;
 }
@@ -43,7 +44,7 @@ export class SimpleAccounts {
   readonly #users = new Map<string, { roles: string[]; token: SimpleToken }>();
   readonly #roles = new Map<string, Grant[]>();
 
-  /** Returns the token that a login would get now, or undefined if there is no such user. */
+  /** Returns the token that authenticating now would yield, or undefined if the user does not exist. */
   logIn(user: string): SimpleToken | undefined {
     return this.#users.get(user)?.token;
   }
@@ -52,7 +53,7 @@ export class SimpleAccounts {
     return this.#roles.get(role) ?? [];
   }
 
-  /** A change that the rules forbid changes nothing. */
+  /** An invalid change is a no-op. */
   apply(change: AccountChange): void {
     const user = "user" in change ? this.#users.get(change.user) : undefined;
     const grants = "role" in change ? this.#roles.get(change.role) : undefined;
@@ -134,7 +135,7 @@ function endToken(user: { token: SimpleToken }): void {
   user.token = { isGood: true };
 }
 
-/** Tells whether the key is among those that etcd's `key` and `range_end` name. */
+/** Returns whether the key is in the range given by etcd's `key` and `range_end`. */
 export function isIn(key: string, from: string, end: string): boolean {
   return end === "" ? key === from : key >= from && (end === "\0" || key < end);
 }

@@ -1,4 +1,4 @@
-/** A real server with auth on, for the tests of logins. */
+/** A real server with auth enabled, for authentication tests. */
 import { RpcError } from "../../../rpc/index.ts";
 import type { ServeOptions } from "../../../server/index.ts";
 import { bytes, startServed, type Ending, type WireClient } from "../../../server/test/wire.ts";
@@ -11,8 +11,8 @@ export const NO_USER = "3 etcdserver: user name is empty";
 export const WRONG = "3 etcdserver: authentication failed, invalid user ID or password";
 
 /**
- * Adds root, and ann, whose role "readers" may read the key "a". Each password is the user's name.
- * Enables auth.
+ * Adds the users root and ann, then enables auth. Ann's role "readers" may read the key "a". Each
+ * password equals the user name.
  */
 export async function addAccounts(client: WireClient): Promise<void> {
   for (const name of ["root", "ann"]) await client.call(AUTH, "UserAdd", { name, password: name });
@@ -37,7 +37,7 @@ export async function logIn(client: WireClient, name: string, password: string =
   return (await client.call(AUTH, "Authenticate", { name, password })).token;
 }
 
-/** Resolves with "ok", or with the code and the text of the error. */
+/** Resolves with "ok", or with the error's code and message. */
 export function outcomeOf(call: Promise<unknown>): Promise<string> {
   return call.then(
     () => "ok",
@@ -45,7 +45,7 @@ export function outcomeOf(call: Promise<unknown>): Promise<string> {
   );
 }
 
-/** Reads a key with a token, or with these headers. */
+/** Reads a key using a token or the given headers. */
 export function readWith(client: WireClient, token: string | readonly string[], key = "a"): Promise<string> {
   const headers = typeof token === "string" ? ["token", token] : token;
   return outcomeOf(client.call("etcdserverpb.KV", "Range", { key: bytes(key) }, { headers }));

@@ -1,4 +1,4 @@
-/** One key of each kind that can sign tokens, in files that are removed after the tests. */
+/** One signing key of each type, in files that are removed after the tests. */
 import { generateKeyPairSync, randomBytes, type KeyObject } from "node:crypto";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,15 +1,15 @@
-/** Keeps the changes of a view for one loop over changes(). A slow loop never holds up the view. */
+/** Buffers a view's changes for one consumer of changes(), so that a slow consumer never blocks the view. */
 import { invalidArgument } from "../../../errors.ts";
 import type { ViewChange } from "../../view.ts";
 import { Ending } from "../ending.ts";
 import { closingIterator } from "./closing-iterator.ts";
 import { closedError } from "../failures.ts";
 
-/** If more events than this wait for the reader, they are dropped, and it gets a reset. */
+/** Maximum buffered events. Beyond this they are dropped and the consumer gets a reset. */
 const EVENTS_MAX = 10_000;
 
 export class ChangeReader implements AsyncIterable<ViewChange> {
-  /** After its end the loop ends too. It throws the reason, unless that is CLOSED or ABORTED. */
+  /** Ends the iteration, which throws the reason unless it is CLOSED or ABORTED. */
   readonly ending: Ending = new Ending();
   readonly #present: () => ViewChange;
   #waiting: ViewChange[] = [];
@@ -18,7 +18,7 @@ export class ChangeReader implements AsyncIterable<ViewChange> {
   #isIterated = false;
   #wake: (() => void) | undefined;
 
-  /** `present` returns a reset with what the view holds at that moment. */
+  /** `present` returns a reset with the view's current contents. */
   constructor(present: () => ViewChange) {
     this.#present = present;
     this.ending.onEnd(() => this.#wake?.());

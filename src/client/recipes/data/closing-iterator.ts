@@ -1,8 +1,8 @@
-/** Lets a stream that is made by a generator be left at any moment. */
+/** Makes a generator-backed stream cancelable at any time. */
 
 /**
- * A generator takes return() only after a next() that waits has settled, and runs no `finally` if
- * it has not begun. So this iterator first calls `close`, which must end what the generator reads.
+ * A generator handles return() only after a pending next() settles, and skips `finally` if it never
+ * started. This iterator therefore calls `close` first, which must end the generator's source.
  */
 export function closingIterator<T>(generator: AsyncGenerator<T, void>, close: () => unknown): AsyncIterator<T> {
   return {

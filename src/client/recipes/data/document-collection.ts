@@ -1,4 +1,4 @@
-/** The calls of a collection. Each is one call of the client, with a check before or after it. */
+/** Implements Collection. Each method is one client call, preceded or followed by validation. */
 import { invalidArgument } from "../../../errors.ts";
 import { checkOptions, describeValue } from "../../checks.ts";
 import type { Client } from "../../client.ts";
@@ -20,7 +20,7 @@ const KNOWN_OP: ReadonlySet<string> = new Set(["lease", "ttlMs", "ignoreLease", 
 const FRESHNESS = ["consistency", "revision", "minRevision", "stalenessMsMax"];
 const KNOWN_LIST: ReadonlySet<string> = new Set(["signal", "timeoutMs", "startId", ...FRESHNESS]);
 
-/** The interface Collection describes the methods. */
+/** See the Collection interface for method documentation. */
 export class DocumentCollection<In, Out> implements Collection<In, Out> {
   readonly name: string;
   readonly #client: Client;
@@ -76,7 +76,7 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
     };
     const result = await this.#client.update(key, changeBytes, options);
     if (result !== undefined) return { id, value, ...placeAfter(before, result.revision) };
-    // The document is read again, because `change` may have altered the one that it got.
+    // Decode the document again, because `change` may have mutated its argument.
     return before && (await this.#documents.item(before));
   }
 
@@ -93,7 +93,7 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
 
   async *#items(scan: Scan): AsyncGenerator<Item<Out>, void> {
     for await (const kv of scan) {
-      // A lock that is named after a document has its keys among the documents.
+      // A lock named after a document stores its keys among the documents.
       if (isLockKey(kv) && "issues" in (await this.#documents.read(kv))) continue;
       yield await this.#documents.item(kv);
     }

@@ -1,6 +1,6 @@
 /**
- * The view of a collection. A schema may be asynchronous, so documents are read before they are
- * shown.
+ * A view of a collection. Schemas may be asynchronous, so documents are parsed before they become
+ * visible.
  */
 import type { CollectionView, Item, ItemEvent } from "../../collection.ts";
 import type { CallOptions, KeyValue } from "../../kv.ts";
@@ -12,7 +12,7 @@ import { RangeView } from "./key-view.ts";
 interface DocumentViewParts<T> {
   readonly followed: FollowedRange;
   readonly documents: Pick<Documents<unknown, T>, "events">;
-  /** Has the document of each valid key-value that `followed` shows. */
+  /** The parsed document for each valid key-value in `followed`. */
   readonly items: WeakMap<KeyValue, Item<T>>;
   readonly keyOf: (id: string) => string;
 }

@@ -1,4 +1,4 @@
-/** Turns the documents of a collection into values and back, and checks them both ways. */
+/** Encodes and decodes a collection's documents, validating in both directions. */
 import { types } from "node:util";
 import { invalidArgument, invalidValue, messageOf, type ValueIssue } from "../../../errors.ts";
 import { decodeText, encodeText } from "../../../host/text.ts";
@@ -13,7 +13,7 @@ import { AmbiguousUpdate, withUnknownFields, type Parse } from "./unknown-fields
 type Codec = NonNullable<CollectionOptions["codec"]>;
 type Verdict<T> = { readonly value: T } | { readonly issues: readonly ValueIssue[] };
 
-/** A stored document, or what is wrong with it. */
+/** A stored document or its validation issues. */
 export type ReadDocument<T> = Item<T> | { readonly id: string; readonly issues: readonly ValueIssue[] };
 
 const JSON_CODEC: Codec = {
@@ -37,11 +37,11 @@ export class Documents<In, Out> {
   }
 
   /**
-   * Returns the bytes to store, and the document that readers will get. Throws INVALID_VALUE.
+   * Returns the bytes to store and the document that readers will see. Throws INVALID_VALUE.
    *
-   * The schema's output is stored if it is read back as the same. So defaults are fixed, and fields
-   * that the schema strips stay out. Otherwise the schema transforms, and would do so a second time
-   * at each read. Then the input is stored. A document that no reader would accept is refused.
+   * The schema's output is stored if it round-trips unchanged, which pins defaults and drops
+   * stripped fields. Otherwise the schema has a transform that every read would apply a second
+   * time, so the input is stored instead. A document that could not be read back is rejected.
    */
   async encode(key: string, input: In): Promise<{ readonly bytes: Uint8Array; readonly value: Out }> {
     const output = await this.#judge(() => input);
@@ -119,14 +119,14 @@ export class Documents<In, Out> {
     const verdict = await this.#judge(() => {
       const encoded = this.#codec.encode(document);
       if (!types.isUint8Array(encoded)) throw invalidArgument("codec", "encode must return bytes");
-      // A codec may use its buffer again for the next document.
+      // A codec may reuse its buffer for the next document.
       bytes = new Uint8Array(encoded);
       return this.#codec.decode(bytes);
     });
     return { ...verdict, bytes };
   }
 
-  /** An error of the codec or the schema becomes an issue, so that one bad value ends no stream. */
+  /** Codec and schema exceptions become issues, so that one bad value cannot end a stream. */
   async #judge(make: () => unknown): Promise<Verdict<Out>> {
     try {
       const { value, issues } = await this.#schema["~standard"].validate(make());
@@ -144,8 +144,9 @@ export class Documents<In, Out> {
 }
 
 /**
- * Copies objects, arrays, dates, maps, sets and bytes. Instances of other classes are shared,
- * because a copy would lack their private parts. Freezing would not protect a date or a map.
+ * Deep-copies objects, arrays, dates, maps, sets and bytes. Instances of other classes are shared,
+ * because a copy would lack their private state. Freezing is not an alternative, since it does not
+ * protect a Date or a Map.
  */
 export function copyDocument<T>(value: T): T {
   if (typeof value !== "object" || value === null) return value;

@@ -4,11 +4,11 @@ import { test } from "node:test";
 import { buildSimulator } from "../../../testing/test/canary-bundle.ts";
 import { simulate } from "./test/view-simulation.ts";
 
-test("views equal the store at their revision while members crash, pause and are cut off", async () => {
+test("views match the store at their revision while members crash, pause and are partitioned", async () => {
   for (const seed of [1, 2]) assert.ok((await simulate(seed)) >= 90);
 });
 
-test("the planted bug is found: a view skips a revision", async (context) => {
+test("detects the mutant: a view skips a revision", async (context) => {
   const edit = {
     file: "client/recipes/data/followed-range.ts",
     find: "this.#apply(change);",

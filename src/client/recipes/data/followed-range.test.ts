@@ -4,7 +4,7 @@ import { z } from "zod";
 import { Engine } from "../../../index.ts";
 import { createTestCluster } from "../../../testing/test-cluster.ts";
 
-test("a view that is cut off keeps its state, and tells how old that is", async (context) => {
+test("a partitioned view keeps its state and reports how stale it is", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
   await cluster.engine("n2").put("a", "1");
@@ -20,7 +20,7 @@ test("a view that is cut off keeps its state, and tells how old that is", async 
   assert.deepEqual([view.get("a")?.text(), view.stalenessMs() < 1_100], ["2", true]);
 });
 
-test("a view takes a huge revision in one step, and a reader that is far behind gets a reset", async (context) => {
+test("a view applies a huge revision atomically, and a reader that falls far behind gets a reset", async (context) => {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   context.after(() => engine.close());
   const view = await engine.view({ all: true });
@@ -34,7 +34,7 @@ test("a view takes a huge revision in one step, and a reader that is far behind 
   assert.deepEqual([step.value.events.length, view.size], [10_100, 0]);
 });
 
-test("the watch of a collection tells of a gap before it begins again", async (context) => {
+test("a collection watch reports a gap before it restarts", async (context) => {
   const cluster = await createTestCluster({ seed: 1, nodes: 1 });
   context.after(() => cluster.close());
   const numbers = cluster.engine("n1").collection("numbers", { schema: z.number() });

@@ -1,10 +1,10 @@
 /**
- * Keeps a copy of a range up to date by a watch. Each revision is applied as a whole and without an
- * await, so that no reader sees a part of a transaction.
+ * Keeps a copy of a range up to date with a watch. Each revision is applied synchronously as a
+ * whole, so readers never see a partial transaction.
  *
- * A watch cannot tell how old the copy is, because a member that is cut off still reports progress.
- * So a linearizable read asks for the cluster's revision. Once the copy has reached that revision,
- * it has all writes from before the question.
+ * A watch alone cannot bound staleness, because a partitioned member still reports progress. A
+ * linearizable read therefore fetches the cluster's revision; once the copy reaches it, it includes
+ * every write that preceded the read.
  */
 import { asEngineError, EngineError, invalidArgument, namingLimit } from "../../../errors.ts";
 import type { Timer } from "../../../host/clock.ts";
@@ -19,41 +19,41 @@ import type { Scope } from "../scope.ts";
 import { ChangeReader } from "./change-reader.ts";
 import { freezeKeyValue, SortedCopy } from "./sorted-copy.ts";
 
-/** The pause between two questions for the cluster's revision. */
+/** Interval between reads of the cluster's revision. */
 const CONFIRM_MS = 1_000;
-/** While somebody waits for a revision, the watch is asked for its progress this often. */
+/** Interval between progress requests while a caller is waiting for a revision. */
 const PROGRESS_MS = 20;
-/** A view has at most this many loops over changes() and calls of at() together. */
+/** Maximum combined number of changes() consumers and pending at() calls per view. */
 const READERS_MAX = 100_000;
 const KNOWN: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
-/** Is awaited for each key-value before the copy shows it. */
+/** Awaited for each key-value before it becomes visible in the copy. */
 type Prepare = (kv: KeyValue) => Promise<void>;
 
 export class FollowedRange {
   copy: SortedCopy = new SortedCopy();
   revision: Revision = 0;
-  /** Rises whenever the content of the copy changes. */
+  /** Incremented whenever the copy's contents change. */
   steps = 0;
   readonly #scope: Scope;
   readonly #firstKey: Uint8Array;
   readonly #ending = new Ending();
   readonly #readers = new Set<ChangeReader>();
-  /** The calls of at() that wait, each with its revision. */
+  /** Pending at() calls and their target revisions. */
   readonly #waiters = new Map<() => void, Revision>();
   #watch: Watch | undefined;
   #confirmedAt = 0;
   #confirmTimer: Timer | undefined;
   #progressTimer: Timer | undefined;
 
-  /** Resolves when the copy has every write that was acknowledged before this call. */
+  /** Resolves once the copy includes every write acknowledged before this call. */
   static async open(scope: Scope, target: Target, options: CallOptions = {}, prepare?: Prepare): Promise<FollowedRange> {
     checkCall(options);
     const followed = new FollowedRange(scope, target);
     try {
       scope.own(followed);
-      // The watch begins after the first answer, so that its reset is new enough. Otherwise the view
-      // would need progress to open, which an old etcd cannot tell.
+      // Start the watch after the first response, so that its reset is recent enough. Otherwise
+      // opening would depend on progress notifications, which older etcd versions cannot provide.
       const watched = isKey(target) ? followed.#firstKey : { ...target };
       await followed.#confirm(options, () => {
         followed.#follow(watched, prepare).catch((error: unknown) => followed.#end(() => asEngineError(error)));
@@ -160,7 +160,7 @@ export class FollowedRange {
   #apply(change: ViewChange): void {
     if (change.kind === "reset") this.copy = new SortedCopy();
     else for (const event of change.events) if (event.kind === "delete") this.copy.set(event.keyBytes, undefined);
-    // No revision both puts and deletes a key, so the order of the two does not matter.
+    // No revision both puts and deletes the same key, so the order does not matter.
     for (const kv of kvsOf(change)) this.copy.set(kv.keyBytes, kv);
     this.steps++;
     this.#reach(change.revision);
@@ -173,19 +173,21 @@ export class FollowedRange {
   }
 
   /**
-   * A revision that changes only other keys brings no event. Only progress tells that it is past.
+   * A revision that touches only other keys produces no event, so only a progress notification
+   * reveals it.
    */
   #askProgress(): void {
     this.#progressTimer?.cancel();
     if (this.#waiters.size === 0 || this.#ending.isOver()) return;
-    this.#watch?.requestProgress().catch(() => {}); // The loop over the watch gets its errors.
+    this.#watch?.requestProgress().catch(() => {}); // The watch loop sees any error.
     this.#progressTimer = this.#scope.host.clock.setTimer(PROGRESS_MS, () => this.#askProgress());
   }
 
   async #confirm({ signal, timeoutMs = this.#scope.host.timeoutMs }: CallOptions, onAnswered?: () => void): Promise<void> {
     const askedAt = this.#elapsedNow();
     try {
-      // This transaction is linearizable whatever the client's default is, and returns no value.
+      // A transaction is linearizable regardless of the client's default, and this one fetches no
+      // value.
       const compare = [{ key: this.#firstKey, version: 0 }];
       const { revision } = await this.#scope.client.txn({ compare }, { signal, timeoutMs });
       onAnswered?.();
@@ -198,7 +200,7 @@ export class FollowedRange {
 
   #confirmLater(): void {
     if (this.#ending.isOver()) return;
-    // A question that fails shows in stalenessMs().
+    // A failed read shows up in stalenessMs().
     this.#confirmTimer = this.#scope.host.clock.setTimer(CONFIRM_MS, () => void this.#confirm({}).catch(() => {}));
     this.#confirmTimer.unref?.();
   }
@@ -215,7 +217,7 @@ function checkCall(options: CallOptions): void {
   checkTimeout(options.timeoutMs);
 }
 
-/** All readers share a change, and the copy shares its key-values. */
+/** Changes are shared by all consumers, and their key-values with the copy. */
 function frozen(change: ViewChange): ViewChange {
   if (change.kind === "reset") return Object.freeze({ ...change, kvs: Object.freeze(change.kvs.map(freezeKeyValue)) });
   const events = change.events.map((event) => (event.kind === "put" ? { ...event, kv: freezeKeyValue(event.kv) } : event));

@@ -1,4 +1,4 @@
-/** Puts a prefix before the keys of calls, and takes it off the keys of answers. */
+/** Adds a prefix to the keys in requests and strips it from the keys in responses. */
 import { prefixEnd } from "../../../core/bytes.ts";
 import { invalidArgument } from "../../../errors.ts";
 import { toBytes, toInterval, toKey } from "../../calls/arguments.ts";
@@ -9,13 +9,13 @@ import type { Op, Txn, TxnResult } from "../../transaction.ts";
 import type { WatchBatch, WatchEvent } from "../../watch.ts";
 
 const NOTHING = new Uint8Array(0);
-/** No client accepts a transaction that is this deep. The bound stops one that contains itself. */
+/** Deeper than any client accepts. Guards against cyclic transactions. */
 const DEPTH_MAX = 64;
 
 export class KeyPrefix {
   readonly #bytes: Uint8Array;
 
-  /** Throws INVALID_ARGUMENT unless the prefix is text that is not empty. */
+  /** Throws INVALID_ARGUMENT unless the prefix is a non-empty string. */
   constructor(prefix: string) {
     this.#bytes = new Uint8Array(toBytes(checkText(prefix, "prefix"), "prefix"));
   }
@@ -27,9 +27,9 @@ export class KeyPrefix {
   range(range: KeyRange): KeyRange {
     const { start, end } = toInterval(range);
     return {
-      // The key that is only the prefix stays outside, because it would be empty inside.
+      // Exclude the bare prefix, which would map to the empty key.
       start: Buffer.concat([this.#bytes, start.length === 0 ? Uint8Array.of(0) : start]),
-      // UTF-8 never has the byte 0xff, so the prefix has an end.
+      // UTF-8 never contains the byte 0xff, so the prefix always has a range end.
       end: end === undefined ? prefixEnd(this.#bytes)! : Buffer.concat([this.#bytes, end]),
     };
   }
@@ -38,10 +38,7 @@ export class KeyPrefix {
     return isKey(target) ? this.key(target) : this.range(target);
   }
 
-  /**
-   * Returns a copy with whole keys. What has a wrong shape stays as it is, and the client refuses
-   * it.
-   */
+  /** Returns a copy with prefixed keys. Malformed parts are passed through for the client to reject. */
   txn(txn: Txn, depth = 1): Txn {
     if (depth > DEPTH_MAX) throw invalidArgument("txn", "transactions are nested too deep");
     if (typeof txn !== "object" || txn === null) return txn;
@@ -49,7 +46,7 @@ export class KeyPrefix {
     return { ...txn, compare: map(txn.compare), success: map(txn.success), failure: map(txn.failure) } as Txn;
   }
 
-  /** Does the same for a comparison or an operation. */
+  /** Like txn(), for a comparison or operation. */
   #part(given: unknown, depth: number): unknown {
     if (typeof given !== "object" || given === null) return given;
     const part: Record<string, unknown> = { ...given };
@@ -112,7 +109,7 @@ export class KeyPrefix {
   }
 }
 
-/** Returns the text. Throws INVALID_ARGUMENT if it is empty, or no text. */
+/** Returns `text`, or throws INVALID_ARGUMENT unless it is a non-empty string. */
 export function checkText(text: string, argument: string): string {
   if (typeof text === "string" && text !== "") return text;
   throw invalidArgument(argument, `it must be text that is not empty, not ${describeValue(text)}`);

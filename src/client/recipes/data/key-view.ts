@@ -1,12 +1,10 @@
-/** Views as callers get them. They can read the followed range, and nothing else of it. */
+/** The views returned to callers: read-only facades over a followed range. */
 import { toInterval } from "../../calls/arguments.ts";
 import type { CallOptions, Key, KeyRange, KeyValue, Revision } from "../../kv.ts";
 import type { View, ViewChange } from "../../view.ts";
 import type { FollowedRange } from "./followed-range.ts";
 
-/**
- * The calls that are the same for keys and for documents. The interface LiveCopy describes them.
- */
+/** Methods shared by key and document views. See the LiveCopy interface for documentation. */
 export abstract class RangeView {
   readonly #followed: FollowedRange;
 

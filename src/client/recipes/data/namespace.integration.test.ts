@@ -5,19 +5,19 @@ import { createTestCluster } from "../../../testing/test-cluster.ts";
 import { clientSuite } from "../../test/client-suite.ts";
 import { maintenanceSuite } from "../../test/maintenance-suite.ts";
 
-describe("a namespace keeps the promises of every client, and writes nothing outside of its prefix", () => {
+describe("a namespace passes the client suite and writes nothing outside its prefix", () => {
   for (const { name, run } of clientSuite.filter((each) => !maintenanceSuite.includes(each))) {
     test(name, async (context) => {
       const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 30_000 });
       context.after(() => engine.close());
-      // Some cases compact history to see what other calls do then.
+      // Some cases compact history to test how other calls react.
       await run(Object.assign(engine.namespace("n/"), { maintenance: engine.maintenance }));
       assert.equal((await engine.count({ start: "", end: "n/\0" })) + (await engine.count({ start: "n0" })), 0);
     });
   }
 });
 
-test("a namespace renews no lease after its end, and ends with its parent", async (context) => {
+test("a closed namespace renews no leases, and a namespace closes with its parent", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
   const engine = cluster.engine("n1");

@@ -1,6 +1,7 @@
 /**
- * A client that is confined to a prefix. It has the primitive calls of its parent with other keys.
- * The recipes are built on those, so locks, jobs and views stay under the prefix by themselves.
+ * A client confined to a prefix. It forwards the primitives to its parent with rewritten keys.
+ * Recipes are built on the primitives, so locks, jobs and views stay under the prefix
+ * automatically.
  */
 import { EngineError } from "../../../errors.ts";
 import { namingKey } from "../../calls/arguments.ts";
@@ -37,7 +38,7 @@ import type { Auth } from "../../auth.ts";
 // oxlint-disable-next-line typescript/no-unsafe-declaration-merging -- the constructor calls addRecipes()
 export interface Namespace extends Recipes {}
 
-/** A scan and a watch both have these calls. */
+/** The methods common to scans and watches. */
 type Stream<T> = AsyncIterable<T> & AsyncDisposable & Pick<Watch, "ready" | "close">;
 
 function denied(): EngineError {
@@ -85,7 +86,7 @@ const NO_AUTH: Auth = {
   limits: refuse,
 };
 
-/** The interface Client describes the methods. */
+/** See the Client interface for method documentation. */
 export class Namespace implements Client {
   readonly cluster: Cluster = NO_CLUSTER;
   readonly maintenance: Maintenance = NO_MAINTENANCE;
@@ -94,9 +95,7 @@ export class Namespace implements Client {
   readonly #parentClient: Client;
   readonly #prefix: KeyPrefix;
   readonly #scope: Scope;
-  /**
-   * Ends streams and renewals. It comes after the end of the recipes, which need both until then.
-   */
+  /** Stops streams and keep-alives, but only after the recipes, which need both, have closed. */
   readonly #ending = new Ending();
 
   constructor(parent: Client, prefix: string, addRecipes: (client: Primitives) => Scope) {
@@ -104,7 +103,7 @@ export class Namespace implements Client {
     this.#prefix = new KeyPrefix(prefix);
     this.#scope = addRecipes(this);
     this.leases = confinedLeases(() => this.#parent.leases, this.#prefix);
-    // All updates of a key wait in one queue, through whichever namespace they come.
+    // Updates to a key share one queue, whichever namespace they come through.
     this.update = async (key, change, options) => {
       const inner: typeof change = typeof change === "function" ? (kv) => change(this.#prefix.kv(kv)) : change;
       const result = await this.#parent.update(this.#prefix.key(key), inner, options);
@@ -199,9 +198,7 @@ export class Namespace implements Client {
     return this.close();
   }
 
-  /**
-   * Returns an ending that comes with the namespace's or with the signal, and is then forgotten.
-   */
+  /** Returns an Ending that fires with the namespace's or with the signal, and then unregisters itself. */
   #endingOfStream(signal: AbortSignal | undefined): Ending {
     const ending = new Ending();
     ending.onEnd(ending.endWith(this.#ending));
@@ -209,13 +206,13 @@ export class Namespace implements Client {
     return ending;
   }
 
-  /** Returns the stream with stripped keys. If the namespace is closed first, it throws CLOSED. */
+  /** Wraps a stream to strip the prefix from its keys. It throws CLOSED if the namespace closes first. */
   #stream<T>(source: Stream<T>, signal: AbortSignal | undefined, strip: (element: T) => T): Stream<T> {
     const ending = this.#endingOfStream(signal);
     let isCutOff = false;
     ending.onEnd(() => {
       isCutOff = this.#ending.isOver();
-      if (isCutOff) source.close().catch(() => {}); // It does not reject.
+      if (isCutOff) source.close().catch(() => {}); // Never rejects.
     });
     const close = (): Promise<void> => {
       ending.end(() => closedError("the stream"));
@@ -234,7 +231,7 @@ export class Namespace implements Client {
   }
 }
 
-/** Lets an error name the key as the caller knows it. */
+/** Makes errors name the unprefixed key. */
 async function ofKey<T>(key: Key, call: Promise<T>): Promise<T> {
   try {
     return await call;
@@ -243,7 +240,7 @@ async function ofKey<T>(key: Key, call: Promise<T>): Promise<T> {
   }
 }
 
-/** `finish` is called when the source has ended or thrown. */
+/** Calls `finish` when the source ends or throws. */
 async function* mapped<T>(source: AsyncIterator<T>, map: (element: T) => T, finish: () => void): AsyncGenerator<T, void> {
   try {
     for await (const element of { [Symbol.asyncIterator]: () => source }) yield map(element);
@@ -254,7 +251,7 @@ async function* mapped<T>(source: AsyncIterator<T>, map: (element: T) => T, fini
   finish();
 }
 
-/** Leases have no prefix. But a namespace neither shows nor deletes their keys that lie outside. */
+/** Leases are not prefixed, but a namespace neither lists nor deletes attached keys outside its prefix. */
 function confinedLeases(leases: () => Leases, prefix: KeyPrefix): Leases {
   return {
     list: async (options) => await leases().list(options),

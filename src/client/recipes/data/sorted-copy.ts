@@ -1,6 +1,6 @@
 /**
- * The key-values of a view. A map finds single keys. The sorted list is made only when somebody
- * asks for it. Each loop gets its own list, so it stays at one revision, even across an await.
+ * A view's key-values: a map for point lookups, plus a lazily built sorted list. Each iteration
+ * gets its own list, so it stays at one revision even across an await.
  */
 import { inspect, type InspectOptionsStylized } from "node:util";
 import { mapKey, type KeyInterval } from "../../../core/bytes.ts";
@@ -11,7 +11,7 @@ import type { Bytes, Key, KeyValue } from "../../kv.ts";
 
 interface Slot {
   readonly kv: KeyValue;
-  /** Has one character for each byte of the key, so that it sorts as the bytes do. */
+  /** The key as a byte string, which sorts in byte order. */
   readonly order: string;
   isLive: boolean;
 }
@@ -19,7 +19,7 @@ interface Slot {
 export class SortedCopy {
   readonly #slots = new Map<string, Slot>();
   #sorted: readonly Slot[] = [];
-  /** The live slots that `#sorted` lacks. */
+  /** Live slots not yet in `#sorted`. */
   readonly #added = new Set<Slot>();
   #isSorted = true;
 
@@ -46,10 +46,10 @@ export class SortedCopy {
     this.#added.add(slot);
   }
 
-  /** The first call after a change takes time in proportion to the size of the whole copy. */
+  /** The first call after a change is linear in the size of the whole copy. */
   list(interval?: KeyInterval): KeyValue[] {
     if (!this.#isSorted) {
-      // The sort finds that the old part is in order, and only merges the new slots into it.
+      // The sort detects that the old part is already ordered and only merges in the new slots.
       const slots = [...this.#sorted.filter(({ isLive }) => isLive), ...this.#added];
       this.#sorted = slots.sort((one, other) => (one.order < other.order ? -1 : 1));
       this.#added.clear();
@@ -74,13 +74,14 @@ export class SortedCopy {
 }
 
 /**
- * Returns the text of a key. Other bytes get a lone surrogate in front, which no valid text has.
+ * Returns the key as a string. Non-UTF-8 keys are prefixed with a lone surrogate, which no valid
+ * string contains.
  */
 function nameOf(key: Uint8Array): string {
   return decodeText(key) ?? `\ud800${mapKey(key)}`;
 }
 
-/** Returns a key-value that readers can share, because none can change it. It takes over `kv`. */
+/** Returns an immutable key-value that readers can share. Takes ownership of `kv`. */
 export function freezeKeyValue(kv: KeyValue): KeyValue {
   return new FrozenKeyValue(kv);
 }
@@ -97,7 +98,7 @@ class FrozenKeyValue implements KeyValue {
     this.modRevision = kv.modRevision;
     this.version = kv.version;
     this.lease = kv.lease;
-    // The original would keep the whole message in memory with which it came.
+    // The original would retain the whole message that it arrived in.
     const { keyBytes } = kv;
     this.#kv = createKeyValueOf(decodeText(keyBytes) ?? keyBytes, kv);
     Object.freeze(this);

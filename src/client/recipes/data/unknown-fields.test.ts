@@ -10,7 +10,7 @@ import type { DocumentSchema } from "../../collection.ts";
 const engine = await Engine.open({ dataDir: "memory:", thread: "inline", timeoutMs: 60_000 });
 after(() => engine.close());
 
-/** Stores a document as a newer replica would, updates it under `schema`, and returns what is stored then. */
+/** Stores a document as a newer replica would, updates it under `schema`, and returns the stored result. */
 async function updated<In, Out>(
   stored: unknown,
   schema: DocumentSchema<In, Out>,
@@ -78,7 +78,7 @@ test("a field that a transform consumes is not mistaken for an unknown one", asy
   });
 });
 
-test("an update is rejected if the schema leaves open which fields it ignores, or would not accept them", async () => {
+test("an update is rejected if it is ambiguous which fields the schema ignores, or it would not accept them", async () => {
   let calls = 0;
   const unrepeatable = z.object({ n: z.number() }).transform(({ n }) => ({ n, call: calls++ }));
   await engine.delete("c/a");
@@ -105,7 +105,7 @@ test("defaults and normalizations do not make untouched elements look changed", 
   });
 });
 
-test("an update that moves an object with unknown fields to another place is rejected", async () => {
+test("an update that moves an object with unknown fields is rejected", async () => {
   const item = z.object({ id: z.number() });
   const [a, b] = [
     { id: 1, owner: "ann" },

@@ -1,8 +1,8 @@
 /**
- * Carries the fields that a schema strips through an update. During a rolling deployment they belong
- * to a newer version of the application, and the older one must not erase them.
+ * Preserves fields that a schema strips across an update. During a rolling deployment they belong
+ * to a newer version of the application, and the older version must not erase them.
  *
- * All documents here are in their stored form, as the codec decodes them.
+ * All documents here are in their stored form, as decoded by the codec.
  */
 import { inspect } from "node:util";
 import type { ValueIssue } from "../../../errors.ts";
@@ -10,10 +10,10 @@ import { isPlain, isSameDocument } from "./plain-document.ts";
 
 type Path = readonly (string | number)[];
 
-/** Limits the validations that one update spends on fields that a transform may have consumed. */
+/** Maximum validations per update spent probing fields that a transform may have consumed. */
 const PROBES_MAX = 256;
 
-/** The unknown fields cannot be placed in the updated document. */
+/** Thrown when it is unclear where the unknown fields belong in the updated document. */
 export class AmbiguousUpdate extends Error {
   readonly issue: ValueIssue;
 
@@ -32,12 +32,15 @@ export type Parse = (document: unknown) => Promise<{ readonly value: unknown } |
 
 export interface Update {
   readonly stored: unknown;
-  /** The schema's output for `stored`. Unless the schema transforms, an update without changes stores this. */
+  /** The schema's output for `stored`. Unless the schema has a transform, a no-op update stores this. */
   readonly normalized: unknown;
   readonly updated: unknown;
 }
 
-/** Returns `updated` with the unknown fields of `stored`, or undefined if there are none. Throws AmbiguousUpdate. */
+/**
+ * Returns `updated` plus the unknown fields of `stored`, or undefined if there are none. Throws
+ * AmbiguousUpdate.
+ */
 export async function withUnknownFields(update: Update, parse: Parse): Promise<object | undefined> {
   const known = await withoutUnknownFields(update.stored, update.updated, parse);
   if (known === update.stored) return undefined;
@@ -52,8 +55,8 @@ function childOf(parent: unknown, step: string | number): unknown {
 }
 
 /**
- * Returns the paths of the fields of `stored` that neither of the other documents has. With
- * `isDeep`, it also returns the paths of the fields inside those.
+ * Returns the paths of fields in `stored` that none of `others` has. With `isDeep`, also includes
+ * their nested fields.
  */
 function missingFields(stored: unknown, others: readonly unknown[], path: Path, isDeep: boolean): Path[] {
   if (!isPlain(stored)) return [];
@@ -66,7 +69,7 @@ function missingFields(stored: unknown, others: readonly unknown[], path: Path, 
   });
 }
 
-/** Returns a copy without these fields. It shares the parts that lose nothing. */
+/** Returns a copy without the given fields, sharing unaffected subtrees. */
 function without(document: unknown, paths: readonly Path[]): unknown {
   if (paths.length === 0 || !isPlain(document)) return document;
   const below = new Map<string, Path[]>();
@@ -81,7 +84,10 @@ function without(document: unknown, paths: readonly Path[]): unknown {
   return Array.isArray(document) ? kept.map(([, value]) => value) : Object.fromEntries(kept);
 }
 
-/** Compares with `one`, except where `other` differs from it, as a random default does. */
+/**
+ * Compares `candidate` with `one`, ignoring positions where `one` and `other` differ, such as
+ * random defaults.
+ */
 function agrees(candidate: unknown, one: unknown, other: unknown): boolean {
   if (isSameDocument(one, other)) return isSameDocument(candidate, one);
   if (!isPlain(one) || !isPlain(other)) return true;
@@ -90,8 +96,8 @@ function agrees(candidate: unknown, one: unknown, other: unknown): boolean {
 }
 
 /**
- * A field that is missing from the schema's output was either stripped or consumed by a transform.
- * It was stripped if the output is the same without it.
+ * A field missing from the schema's output was either stripped or consumed by a transform. It was
+ * stripped if removing it leaves the output unchanged.
  */
 async function withoutUnknownFields(stored: unknown, updated: unknown, parse: Parse): Promise<unknown> {
   const output = await parse(stored);
@@ -109,7 +115,10 @@ async function withoutUnknownFields(stored: unknown, updated: unknown, parse: Pa
   return without(stored, unknown);
 }
 
-/** One position of the document. `known` is `stored` without its unknown fields, and the same object if it has none. */
+/**
+ * The versions of one position in the document. `known` is `stored` minus its unknown fields, or
+ * the same object if it has none.
+ */
 interface Versions extends Update {
   readonly known: unknown;
 }
@@ -120,16 +129,16 @@ function versionsAt({ stored, known, normalized }: Versions, step: string | numb
 
 class Merger {
   readonly #texts = new Map<unknown, string>();
-  /** The objects with unknown fields that did not stay as and where they were, by their content. */
+  /** Objects with unknown fields that were changed or moved, keyed by content. */
   readonly #displaced = new Map<string, Path>();
-  /** The content of the objects that are new at their position. */
+  /** Contents of the objects that are new at their position. */
   readonly #arrived = new Set<string>();
 
   merge(versions: Versions, path: Path): unknown {
     const { stored, known, updated } = versions;
     if (this.#formsOf(versions).includes(this.#textOf(updated))) return stored === known ? updated : this.#overlay(versions);
     if (!isPlain(stored) || !isPlain(updated) || Array.isArray(stored) !== Array.isArray(updated)) {
-      // An update that replaces an object by something else removes all that was inside it.
+      // Replacing an object with something else removes everything inside it.
       this.#onRemoved(versions, path);
       this.#onAdded(updated);
       return updated;
@@ -142,14 +151,17 @@ class Merger {
     return withChildren(versions, (child, name) => this.merge(child, [...path, name]));
   }
 
-  /** Unknown fields belong to a position. If their object now appears at another one, they may belong there instead. */
+  /**
+   * Unknown fields are tied to a position. If their object now appears elsewhere, they may belong
+   * there instead.
+   */
   checkMoves(): void {
     for (const [text, path] of this.#displaced)
       if (text !== "{}" && this.#arrived.has(text))
         throw new AmbiguousUpdate(path, "this object has such fields and seems to have moved");
   }
 
-  /** Adds the unknown fields to a part that the update has not changed. */
+  /** Adds the unknown fields back to a subtree that the update left unchanged. */
   #overlay(versions: Versions): unknown {
     const { stored, known, updated } = versions;
     if (stored === known || !isPlain(updated)) return updated;
@@ -157,7 +169,7 @@ class Merger {
     return withChildren(versions, (child) => this.#overlay(child));
   }
 
-  /** Elements have no identity but their content, so only unchanged ones can keep their unknown fields. */
+  /** Array elements are identified only by content, so only unchanged ones can keep their unknown fields. */
   #mergeElements(versions: Versions, path: Path): unknown[] {
     const before = (versions.known as unknown[]).map((_, at) => versionsAt(versions, at));
     const updated = versions.updated as unknown[];
@@ -202,12 +214,12 @@ class Merger {
     for (const child of Object.values(value)) this.#onAdded(child);
   }
 
-  /** Returns the texts that an unchanged part can have after the update. */
+  /** Returns the canonical forms that an unchanged subtree can have after the update. */
   #formsOf({ known, normalized }: Versions): readonly string[] {
     return [...new Set([known, normalized ?? known].map((value) => this.#textOf(value)))];
   }
 
-  /** Returns a text that is equal for equal documents. */
+  /** Returns a canonical string that is equal for equal documents. */
   #textOf(value: unknown): string {
     if (typeof value === "string") return JSON.stringify(value);
     if (typeof value !== "object" || value === null) return `${typeof value} ${String(value)}`;
@@ -227,7 +239,7 @@ class Merger {
   }
 }
 
-/** Returns the updated object with the unknown fields of the stored one, and each of its own fields mapped. */
+/** Returns the updated object with each field mapped, plus the stored object's unknown fields. */
 function withChildren(versions: Versions, map: (child: Versions, name: string) => unknown): object {
   const isKnown = (name: string): boolean => Object.hasOwn(versions.known as object, name);
   const unknown = Object.entries(versions.stored as object).filter(([name]) => !isKnown(name));

@@ -5,7 +5,7 @@ import type { KeyValue } from "../../kv.ts";
 
 const addOne = (kv: KeyValue | undefined): string => String(Number(kv?.text() ?? 0) + 1);
 
-test("a queue of updates that takes longer than the default timeout fails nobody while it moves", async (context) => {
+test("no update in a queue that outlasts the default timeout fails while the queue makes progress", async (context) => {
   const cluster = await createTestCluster({ seed: 1, nodes: 1 });
   context.after(() => cluster.close());
   cluster.disk("n1", "slow");
@@ -15,14 +15,14 @@ test("a queue of updates that takes longer than the default timeout fails nobody
   assert.equal((await cluster.engine("n1").get("n"))?.text(), "100");
 });
 
-test("updates of one key on all members lose nothing", async (context) => {
+test("concurrent updates of one key on all members are never lost", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
   await Promise.all(Array.from({ length: 150 }, (_, at) => cluster.engines[at % 3]!.update("n", addOne)));
   assert.equal((await cluster.engine("n1").get("n"))?.text(), "150");
 });
 
-test("an update in a queue sees every write that was acknowledged before its call", async (context) => {
+test("a queued update sees every write acknowledged before its call", async (context) => {
   const cluster = await createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
   const leader = await cluster.leader();

@@ -1,7 +1,7 @@
 /**
- * Reads a key, changes it, and writes it if nobody else has. Updates of one key take turns within a
- * client. If n of them raced, one would win each round, and they would need about n * n / 2 tries.
- * Each hands what it wrote to the next, so that an update in a queue costs one write and no read.
+ * Optimistic read-modify-write. Updates to one key are serialized within a client, because n racing
+ * updates, with one winner per round, would need about n * n / 2 attempts. Each passes its result
+ * to the next, so a queued update costs one write and no read.
  */
 import { mapKey } from "../../../core/bytes.ts";
 import { EngineError, invalidArgument, namingLimit } from "../../../errors.ts";
@@ -14,27 +14,27 @@ import type { CallOptions, Key, KeyValue, LeaseId, PutOptions, PutResult } from 
 import { Ending } from "../ending.ts";
 import type { Scope } from "../scope.ts";
 
-/** At most this many updates of one client are under way, for all keys together. */
+/** Maximum in-flight updates per client, across all keys. */
 const UPDATES_MAX = 100_000;
 const KNOWN: ReadonlySet<string> = new Set(["signal", "timeoutMs", "lease", "ttlMs", "ignoreLease", "prevKv"]);
 
 type Change = Parameters<Recipes["update"]>[1];
 
 interface KeyQueue {
-  /** Each function gives an update its turn. The first update has it. */
+  /** Wakeup callbacks of the queued updates. The first update is the active one. */
   readonly turns: Set<() => void>;
-  /** How many updates have entered so far. */
+  /** Number of updates enqueued so far. */
   entered: number;
-  /** When the last update has succeeded. */
+  /** When an update last succeeded. */
   movedAt: number;
   /**
-   * Holds the last update's write, and how many had entered when it left. One that came later
-   * must read the key, or it could decide on a value that was replaced before its call.
+   * The last update's write, and the value of `entered` when it was sent. Updates enqueued later
+   * must read the key, or they could act on a value that was replaced before they were called.
    */
   written: { readonly kv: KeyValue; readonly entered: number } | undefined;
 }
 
-/** Each client has one. A namespace uses that of its parent. */
+/** One per client. A namespace uses its parent's. */
 export class Updates {
   readonly #scope: Scope;
   readonly #queues = new Map<string, KeyQueue>();
@@ -51,7 +51,7 @@ export class Updates {
       const details = { limit: "updates", max: UPDATES_MAX, retryAfterMs: 100 };
       throw new EngineError("OVERLOADED", `${UPDATES_MAX} updates are waiting already`, details);
     }
-    // The key is copied, because the caller may change its bytes while this call waits.
+    // Copy the key, because the caller may mutate it while this call waits.
     const keyBytes = new Uint8Array(toKey(key));
     const name = mapKey(keyBytes);
     const queue = this.#queues.get(name) ?? { turns: new Set(), entered: 0, movedAt: 0, written: undefined };
@@ -86,7 +86,8 @@ class QueuedUpdate {
   readonly #calledAt: number;
   readonly #place: number;
   /**
-   * Ends the waiting for the turn and for the caller's function. Calls end by their own options.
+   * Cancels waiting in the queue and on the caller's function. Client calls are governed by their
+   * own options.
    */
   readonly #ending = new Ending();
   #timer: Timer | undefined;
@@ -128,7 +129,7 @@ class QueuedUpdate {
       const wanted = await this.#ending.race(Promise.resolve(change(current)));
       if (wanted === undefined) return undefined;
       const value = new Uint8Array(toBytes(wanted, "value"));
-      // A key that does not exist has no lease to stay on.
+      // A nonexistent key has no lease to keep.
       const ignoreLease = this.#options.ignoreLease === true && current !== undefined;
       const compare = [{ key, modRevision: current?.modRevision ?? 0 }];
       const success = [{ put: key, value, lease, ttlMs, ignoreLease, prevKv }] as const;
@@ -143,7 +144,7 @@ class QueuedUpdate {
       );
       if (result?.succeeded === true) {
         const parts = { ...placeAfter(current, result.revision), value, lease: ignoreLease ? current?.lease : lease };
-        // Only the members know the id of the lease that a time to live has made.
+        // Only the cluster knows the ID of the lease created for a TTL.
         if (ttlMs === undefined) this.#queue.written = { kv: createKeyValueOf(key, parts), entered };
         return result.results[0];
       }
@@ -155,14 +156,14 @@ class QueuedUpdate {
     const { written } = this.#queue;
     this.#queue.written = undefined;
     if (written !== undefined && this.#place < written.entered) return written.kv;
-    // A transaction is linearizable, whatever the client's default for reads is.
+    // A transaction is linearizable regardless of the client's default read consistency.
     const { results } = await this.#call((options) => this.#scope.client.txn({ success: [{ get: key }] }, options));
     return results[0];
   }
 
-  /** Makes a call with the time that is left. */
+  /** Makes a call with the remaining time as its timeout. */
   async #call<T>(call: (options: CallOptions) => Promise<T>): Promise<T> {
-    // Calls share a batch only if their timeouts are equal, so the fraction is rounded.
+    // Round up, because calls share a batch only if their timeouts are equal.
     const timeoutMs = Math.ceil(this.#leftMs());
     if (timeoutMs <= 0) throw this.#timedOut();
     try {
@@ -172,7 +173,10 @@ class QueuedUpdate {
     }
   }
 
-  /** The default time begins again whenever the queue moves, so a long queue alone fails nobody. */
+  /**
+   * The default timeout restarts whenever the queue advances, so a long queue alone never causes a
+   * timeout.
+   */
   #leftMs(): number {
     const from = this.#options.timeoutMs === undefined ? Math.max(this.#calledAt, this.#queue.movedAt) : this.#calledAt;
     return this.#timeoutMs - (this.#scope.host.clock.now() - from);
@@ -192,7 +196,7 @@ class QueuedUpdate {
 
 type Place = Pick<KeyValue, "createRevision" | "modRevision" | "version">;
 
-/** Returns the place in history that a key has after a put at this revision. */
+/** Returns a key's MVCC metadata after a put at `modRevision`. */
 export function placeAfter(before: Place | undefined, modRevision: number): Place {
   return { createRevision: before?.createRevision ?? modRevision, modRevision, version: (before?.version ?? 0) + 1 };
 }

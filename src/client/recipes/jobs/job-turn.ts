@@ -1,4 +1,4 @@
-/** The time in which one replica holds the lock of a job, and the runs of the function in it. */
+/** One replica's tenure as holder of a job's lock, and the runs that it starts. */
 import type { Clock } from "../../../host/clock.ts";
 import type { HeldContext } from "../../lock.ts";
 import { Ending } from "../ending.ts";
@@ -8,20 +8,20 @@ import type { Candidate } from "../locks/candidate.ts";
 export interface JobTurnParts {
   readonly holder: Candidate;
   readonly clock: Clock;
-  /** The limit of each run. */
+  /** Time limit for each run. */
   readonly heldMsMax: number;
-  /** Tells the user of an error. It does not throw. */
+  /** Reports an error to the user. Never throws. */
   readonly report: (error: unknown) => void;
-  /** Takes over a run that has exceeded its limit. The promise resolves if the function ever settles. */
+  /** Takes ownership of a run that exceeded its limit. The promise resolves if the function ever settles. */
   readonly onAbandoned: (run: Promise<unknown>) => void;
 }
 
 export class JobTurn {
   readonly holder: Candidate;
   readonly report: JobTurnParts["report"];
-  /** Ends when the lock is lost or the job closes. A closing job still has the lock, and can write. */
+  /** Ends when the lock is lost or the job closes. A closing job still holds the lock and can write. */
   readonly ending: Ending = new Ending();
-  /** The runs that have neither settled nor exceeded their limit. None of them rejects. */
+  /** Runs that have neither settled nor exceeded their limit. They never reject. */
   readonly runs: Set<Promise<boolean>> = new Set();
   readonly #clock: Clock;
   readonly #heldMsMax: number;
@@ -34,7 +34,7 @@ export class JobTurn {
     this.#clock = clock;
     this.#heldMsMax = heldMsMax;
     this.ending.endWith(holder.ending);
-    // The loss is reported at once, because a function that hangs would hide it.
+    // Report the loss immediately, since a hung function would otherwise hide it.
     holder.ending.onEnd(() => {
       if (this.runs.size > 0) report(holder.ending.reason);
     });
@@ -44,7 +44,7 @@ export class JobTurn {
     return this.holder.isLost() || this.ending.isOver();
   }
 
-  /** Starts the function. Resolves with true if it has returned, and the lock was held until then. */
+  /** Starts the function. Resolves with whether it returned normally while the lock was still held. */
   run(work: (context: HeldContext) => unknown): Promise<boolean> {
     const run = Promise.resolve()
       .then(() => this.#callWithinLimit(work))
@@ -53,7 +53,7 @@ export class JobTurn {
     return run;
   }
 
-  /** A function that hangs must not keep this replica from its next turn. */
+  /** A hung function must not keep this replica from acquiring the lock again. */
   #callWithinLimit(work: (context: HeldContext) => unknown): Promise<boolean> {
     if (this.#heldMsMax === Number.POSITIVE_INFINITY) return this.#call(work);
     return new Promise((resolve) => {
@@ -69,7 +69,7 @@ export class JobTurn {
 
   async #call(work: (context: HeldContext) => unknown): Promise<boolean> {
     const { holder } = this;
-    // Each run has a signal of its own, so that the listeners of many runs do not pile up.
+    // Each run gets its own signal, so that listeners do not accumulate across runs.
     const ending = new Ending();
     const undoEnding = ending.endWith(this.ending);
     const until = this.#clock.now() + this.#heldMsMax;
@@ -86,14 +86,14 @@ export class JobTurn {
       if (!isEchoOf(ending, error)) this.report(error);
       return false;
     } finally {
-      // Work that the function has left behind must not outlive the lock.
+      // Background work left by the function must not outlive the lock.
       ending.end(() => closedError("this run of the job"));
       undoEnding();
     }
   }
 }
 
-/** Tells whether the function has only passed on the abort of its signal, as fetch() and timers do. */
+/** Returns whether the error merely propagates the signal's abort, as fetch() and timers do. */
 function isEchoOf({ reason }: Ending, error: unknown): boolean {
   if (reason === undefined) return false;
   const thrown = error as Partial<Error> | null | undefined;

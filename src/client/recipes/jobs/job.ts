@@ -1,6 +1,7 @@
 /**
- * Runs a singleton or a schedule. A replica queues for the lock of the job's name, has its
- * turn, waits until its runs have settled or exceeded heldMsMax, releases the lock, and queues again.
+ * Runs a singleton or a schedule. Each replica queues for the lock named after the job, does its
+ * work, waits until its runs have settled or exceeded heldMsMax, releases the lock and queues
+ * again.
  */
 import { EngineError } from "../../../errors.ts";
 import { checkOptions, checkSignal } from "../../checks.ts";
@@ -16,13 +17,13 @@ import { JobTurn } from "./job-turn.ts";
 
 export const JOB_OPTIONS: readonly string[] = [...HOLDING_OPTIONS, "onError", "signal"];
 export const RESTART_DELAY_MS = 1_000;
-/** The pause after failures doubles up to this time. A turn that lasts as long begins the count anew. */
+/** Maximum backoff after failures. Holding the lock for this long resets the failure count. */
 const FAILURE_PAUSE_MS_MAX = 60_000;
 const KNOWN_CLOSE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
-/** Says what a kind of job does with the lock. */
+/** What a kind of job does while it holds the lock. */
 export interface JobWork {
-  /** The pause after a first failure. */
+  /** Delay after the first failure. */
   readonly restartDelayMs: number;
   takeTurn(turn: JobTurn): Promise<"again" | "failed" | "stop">;
 }
@@ -37,11 +38,11 @@ export class Job implements Singleton {
   readonly #done: Promise<void>;
   #turn: JobTurn | undefined;
   #failures = 0;
-  /** The number of runs that have exceeded heldMsMax and not settled, and the wakeup for close(). */
+  /** Number of unsettled runs that exceeded heldMsMax, and the wakeup for close(). */
   #abandoned = 0;
   #onNoneAbandoned: (() => void) | undefined;
 
-  /** Begins at once. Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
+  /** Starts immediately. Throws INVALID_ARGUMENT, CLOSED or OVERLOADED. */
   constructor(scope: Scope, name: string, options: JobOptions, work: JobWork) {
     const { onError, signal } = options;
     this.#request = toLockRequest(name, options);
@@ -89,7 +90,8 @@ export class Job implements Singleton {
       if (outcome === "stop") this.#stop();
       this.#failures = outcome === "failed" ? this.#failures + 1 : 0;
       if (this.#failures === 0) continue;
-      // A failed turn has paused for restartDelayMs already. Other replicas need not wait for the rest.
+      // We already waited restartDelayMs while holding the lock. Wait out the rest of the backoff
+      // without blocking other replicas.
       const delayMs = Math.max(1, this.#work.restartDelayMs);
       const pauseMs = Math.min(FAILURE_PAUSE_MS_MAX, delayMs * 2 ** (this.#failures - 1));
       await this.#closing.sleep(this.#scope.host.clock, Math.max(0, pauseMs - delayMs));

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { code } from "../../test/failing.ts";
 import { Replicas } from "../test/replicas.ts";
 
-test("moleculer 918: after a pause a key comes back, unless another process has it, and it goes with its process", async (context) => {
+test("moleculer 918: a key is restored after a pause unless another process owns it, and disappears with its process", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   const valuesAfter = async (ms: number): Promise<unknown> => {

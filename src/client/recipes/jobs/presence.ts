@@ -1,7 +1,8 @@
 /**
- * Keeps a key in the store while this process lives. The first put replaces whatever is there, so
- * that a restarted process need not wait for its predecessor's lease. Each later put happens only
- * if the key is free or on this process's lease. So two processes never take turns at one key.
+ * Keeps a key in the store for as long as this process is alive. The first put overwrites any
+ * existing value, so that a restarted process need not wait for its predecessor's lease. Later puts
+ * succeed only if the key is absent or attached to this process's lease, so two processes never
+ * fight over a key.
  */
 import { EngineError, invalidArgument } from "../../../errors.ts";
 import { decodeText } from "../../../host/text.ts";
@@ -20,7 +21,7 @@ import type { Scope } from "../scope.ts";
 const KNOWN_UPDATE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 const KNOWN_REGISTER: ReadonlySet<string> = new Set([...KNOWN_UPDATE, "ttlMs", "appLagMsMax"]);
 
-/** The interface Recipes describes it. */
+/** See the Recipes interface. */
 export async function registerKey(scope: Scope, key: Key, value: Value, options: RegisterOptions = {}): Promise<Presence> {
   checkOptions(options, KNOWN_REGISTER, "options");
   const { client, host } = scope;
@@ -87,7 +88,7 @@ class KeptPresence implements Presence {
       if (this.#lease.remainingMs() > 0) await this.#put(options);
     } catch (error) {
       if (isLeaseMissing(error)) return;
-      // A value that was refused must not come back with the key, or keep it from coming back.
+      // A rejected value must neither be restored with the key nor prevent its restoration.
       if (EngineError.is(error) && !error.mayHaveApplied && this.#value === wanted) this.#value = before;
       throw error;
     }
@@ -120,11 +121,11 @@ class KeptPresence implements Presence {
       }
       known = undefined;
     }
-    // A grant may have been under way when close() was called.
+    // A grant may have been in flight when close() was called.
     await this.#lease.close();
   }
 
-  /** Puts the key again if it may. Resolves with the revision at which it has looked. */
+  /** Restores the key if allowed. Resolves with the revision at which it checked. */
   async #comeBack(): Promise<Revision> {
     if (this.#lease.remainingMs() === 0) {
       this.#isOurs = false;
@@ -137,7 +138,7 @@ class KeptPresence implements Presence {
     return revision;
   }
 
-  /** Two puts can overtake each other. So whoever finds that the value has changed meanwhile puts again. */
+  /** Puts can be reordered, so put again if the value changed in the meantime. */
   async #put(options: CallOptions): Promise<{ readonly isOurs: boolean; readonly revision: Revision }> {
     const key = this.#key;
     for (;;) {
@@ -150,7 +151,7 @@ class KeptPresence implements Presence {
     }
   }
 
-  /** Follows who has the key, until it is deleted, the lease is lost, or the presence is closed. */
+  /** Tracks the key's owner until the key is deleted, the lease is lost or the presence is closed. */
   async #follow(revision: Revision): Promise<void> {
     const isInDoubt = (batch: WatchBatch): boolean => {
       if (batch.kind !== "events") return batch.kind === "reset";
@@ -159,7 +160,7 @@ class KeptPresence implements Presence {
       return event.kind === "delete";
     };
     const watch = this.#scope.client.watch(this.#key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });
-    // close() aborts the lease's signal too.
+    // close() also aborts the lease's signal.
     const ending = new Ending();
     await ending.read(watch, isInDoubt).finally(ending.endOnAbort(this.#lease.signal));
   }

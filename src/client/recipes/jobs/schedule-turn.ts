@@ -1,7 +1,7 @@
 /**
- * Does the work of the replica that holds a schedule's lock. It claims the ticks that are due, starts
- * or reports each, and confirms that. If it dies between claim and confirmation, nobody can know
- * whether it has started the tick. So the next replica does not start it, and reports it.
+ * Runs a schedule on the replica that holds its lock: claims due occurrences, starts or reports
+ * each, then confirms them. If the replica dies between claim and confirmation, it is unknown
+ * whether the run started, so the next replica reports the occurrence instead of running it.
  */
 import { EngineError } from "../../../errors.ts";
 import { dateOf, type Clock } from "../../../host/clock.ts";
@@ -12,16 +12,19 @@ import type { JobTurn } from "./job-turn.ts";
 import { TickRecord, type ScheduleOrigin } from "./tick-record.ts";
 import { lastTickIn, ticksOf, type NextTick, type Timetable } from "./ticks.ts";
 
-/** Timers notice neither a wall clock that is set nor a suspension. So it is read this often. */
+/** Wall clock polling interval. Timers notice neither clock adjustments nor a suspend. */
 const WALL_LOOK_MS = 1_000;
-/** Skipped ticks beyond this number are reported as one span, so that a long outage does not block the thread. */
+/**
+ * Skipped occurrences beyond this count are reported as one span, so that a long outage does not
+ * block the thread.
+ */
 const REPORTED_TICKS_MAX = 3_000;
-/** If the last tick is further ahead of this machine's clock, the user is told. */
+/** Report an error if the last occurrence is further than this ahead of the local clock. */
 const AHEAD_MS_MAX = 60_000;
 
 export interface SchedulePlan extends ScheduleOrigin {
   readonly nextTick: NextTick;
-  /** True if every tick within the grace period runs, and false if only the latest does. */
+  /** Whether to run every occurrence within the grace period, rather than only the latest. */
   readonly runsAllMissed: boolean;
   readonly misfireGraceMs: number;
   readonly runsMax: number;
@@ -34,7 +37,7 @@ export class ScheduleTurn {
   readonly #clock: Clock;
   readonly #plan: SchedulePlan;
   readonly #record: TickRecord;
-  /** The wall time at which the latest run began. */
+  /** Wall-clock time at which the latest run started. */
   #startedAt = 0;
 
   constructor(turn: JobTurn, host: RecipeHost, plan: SchedulePlan) {
@@ -44,7 +47,7 @@ export class ScheduleTurn {
     this.#record = new TickRecord(turn, host, plan);
   }
 
-  /** Resolves when the turn is over. Its runs may still go on. */
+  /** Resolves when this replica's tenure ends. Its runs may still be in progress. */
   async run(): Promise<void> {
     try {
       await this.#record.open();
@@ -64,8 +67,9 @@ export class ScheduleTurn {
   }
 
   /**
-   * This replica's timetable starts now. Running one of its earlier ticks would repeat the work that
-   * the old timetable did at another time, unless both have that tick.
+   * This replica's timetable takes effect now. Running one of its past occurrences would repeat
+   * work that the old timetable did at a different time, unless both timetables share that
+   * occurrence.
    */
   async #replaceTimetable(old: Timetable): Promise<void> {
     const { nextTick, since } = this.#plan;
@@ -91,10 +95,11 @@ export class ScheduleTurn {
     const { nextTick, runsAllMissed, misfireGraceMs } = this.#plan;
     const first = nextTick(claimed);
     const now = await this.#sleepUntil(first);
-    // A missed tick waits for the run before it. Only a tick that comes during a run overlaps it.
+    // A missed occurrence waits for the preceding run. Only one that falls due during a run is an
+    // overlap.
     if (runsAllMissed && first <= this.#startedAt && this.#isFull()) await this.#turn.ending.race(Promise.race(this.#turn.runs));
     if (this.#turn.isOver()) return;
-    // One claim passes over all ticks that cannot run any more.
+    // A single claim skips all occurrences that can no longer run.
     const until = runsAllMissed ? Math.max(first, now - misfireGraceMs) : now;
     const last = lastTickIn(nextTick, claimed, until);
     if (!(await this.#record.write({ claimed: last, confirmed: claimed }))) return;
@@ -106,7 +111,7 @@ export class ScheduleTurn {
     await this.#record.write({ claimed: last, confirmed: last });
   }
 
-  /** Leaves a tick to the next replica, because the job was closed while its claim was under way. */
+  /** Leaves an occurrence to the next replica, because the job was closed while the claim was in flight. */
   async #giveBack(before: number): Promise<void> {
     await this.#record.write({ claimed: before, confirmed: before });
   }
@@ -115,7 +120,7 @@ export class ScheduleTurn {
     return this.#turn.runs.size >= this.#plan.runsMax;
   }
 
-  /** Resolves when the function has been called. */
+  /** Resolves once the function has been invoked. */
   #start(tick: number): Promise<void> {
     const { work } = this.#plan;
     this.#startedAt = this.#clock.wallNow();
@@ -144,7 +149,7 @@ export class ScheduleTurn {
     if (tick <= until) this.#skip(tick, reason, { through: dateOf(lastTickIn(nextTick, after, until)) });
   }
 
-  /** Resolves with the wall time, which is before the tick only if the turn is over. */
+  /** Resolves with the wall-clock time, which precedes `tick` only if the tenure has ended. */
   async #sleepUntil(tick: number): Promise<number> {
     for (let hasTold = false; ;) {
       const now = this.#clock.wallNow();
@@ -160,7 +165,7 @@ export class ScheduleTurn {
   }
 }
 
-/** The record may have a timetable that this version cannot read. */
+/** The record may contain a timetable that this version cannot parse. */
 function ticksOrNone(timetable: Timetable): NextTick {
   try {
     return ticksOf(timetable);

@@ -6,7 +6,7 @@ import { temporaryDirectory } from "../../../cli/test/processes.ts";
 import { until } from "../../../host/test/until.ts";
 import { Engine } from "../../../index.ts";
 
-test("ticks that ran after a backup do not run again when it is restored", { timeout: 120_000 }, async (context) => {
+test("runs that occurred after a backup are not repeated when it is restored", { timeout: 120_000 }, async (context) => {
   const options = { everyMs: 200, missed: "all", onError: assert.ifError } as const;
   const ran: number[] = [];
   const work = ({ scheduledAt }: { readonly scheduledAt: Date }): number => ran.push(scheduledAt.getTime());

@@ -7,14 +7,14 @@ import { Replicas } from "../test/replicas.ts";
 interface Scene {
   readonly sim: Replicas;
   readonly jobs: readonly Schedule[];
-  /** Lists the ticks, such as "03-01T03:00:00 n1" or "03-01T03:00:00 missed". */
+  /** The occurrences, such as "03-01T03:00:00 n1" or "03-01T03:00:00 missed". */
   readonly told: string[];
 }
 
 const HOUR_MS = 3_600_000;
 const NIGHTLY = { cron: "0 3 * * *" };
 
-/** Starts the schedule on each replica, just after 02:59:58 on 1 March. The first replica holds it. */
+/** Starts the schedule on each replica just after 02:59:58 on March 1. The first replica holds it. */
 async function begin(context: TestContext, options: ScheduleOptions, work?: (sim: Replicas) => unknown): Promise<Scene> {
   const sim = await Replicas.open(context);
   sim.setWallClocks("2025-03-01T02:59:58.100Z");
@@ -33,7 +33,7 @@ async function begin(context: TestContext, options: ScheduleOptions, work?: (sim
   return { sim, jobs, told };
 }
 
-test("nestjs/schedule 28, node-cron 93: three replicas run a tick once, also if their clocks are set back", async (context) => {
+test("nestjs/schedule 28, node-cron 93: three replicas run an occurrence once, even if their clocks are set back", async (context) => {
   const { sim, jobs, told } = await begin(context, NIGHTLY);
   assert.deepEqual(jobs[2]!.nextAt, new Date("2025-03-01T03:00Z"));
   await sim.advance(5_000);
@@ -52,7 +52,7 @@ test("a failover at 03:00 does not drop the nightly job", async (context) => {
   assert.deepEqual(told, ["03-01T03:00:00 n2"]);
 });
 
-test("of the missed ticks the latest runs, or none, or all, and onSkipped tells the others", async (context) => {
+test("the latest, none or all of the missed occurrences run, and onSkipped reports the rest", async (context) => {
   for (const [missed, expected] of [
     [undefined, "missed missed n1"],
     ["skip", "missed missed missed"],
@@ -68,7 +68,7 @@ test("of the missed ticks the latest runs, or none, or all, and onSkipped tells 
   }
 });
 
-test("each of thousands of missed ticks is reported once", async (context) => {
+test("each of thousands of missed occurrences is reported once", async (context) => {
   const { sim, told } = await begin(context, { everyMs: 60_000 });
   sim.setWallClocks("2025-03-03T03:00:10Z");
   await sim.advance(5_000);
@@ -76,7 +76,7 @@ test("each of thousands of missed ticks is reported once", async (context) => {
   assert.deepEqual([told.length, new Set(told.filter((line) => line.endsWith("missed"))).size], [2_880, 2_880]);
 });
 
-test("a tick during a run is skipped, unless overlap is allowed", async (context) => {
+test("an occurrence during a run is skipped unless overlap is allowed", async (context) => {
   for (const [overlap, expected] of [
     [undefined, "n1 overlap n1"],
     ["allow", "n1 n1 n1"],
@@ -87,13 +87,13 @@ test("a tick during a run is skipped, unless overlap is allowed", async (context
   }
 });
 
-test("a tick whose replica dies right after the claim is reported, and not started again", async (context) => {
+test("an occurrence whose replica dies right after claiming it is reported and not restarted", async (context) => {
   const { sim, told } = await begin(context, NIGHTLY, (replicas) => replicas.kill(replicas.node("n1")));
   await sim.advance(15_000);
   assert.deepEqual(told, ["03-01T03:00:00 n1", "03-01T03:00:00 unconfirmed"]);
 });
 
-test("a tick whose claim is under way when its job closes runs on the next replica", async (context) => {
+test("an occurrence whose claim is in flight when its job closes runs on the next replica", async (context) => {
   const { sim, jobs, told } = await begin(context, NIGHTLY);
   await sim.advance(1_601);
   assert.equal(told.length, 0);
@@ -103,7 +103,7 @@ test("a tick whose claim is under way when its job closes runs on the next repli
   assert.equal((await sim.wait(sim.engines[0].get("job/last-tick")))?.version, 5, "it was claimed and given back");
 });
 
-test("a claim whose answer comes too late still runs once", async (context) => {
+test("an occurrence whose claim response arrives too late still runs once", async (context) => {
   const { sim, told } = await begin(context, { ...NIGHTLY, ttlMs: 60_000 });
   await sim.advance(1_500);
   for (const from of ["n2", "n3"]) sim.network.setLinkFaults(from, "n1", { ...HEALTHY_LINK, cut: true });
@@ -114,7 +114,7 @@ test("a claim whose answer comes too late still runs once", async (context) => {
   assert.deepEqual(told, ["03-01T03:00:00 n1"]);
 });
 
-test("errors of the function, a clock far behind the last tick, and a foreign record are told", async (context) => {
+test("function errors, a clock far behind the last occurrence, and a foreign record are reported", async (context) => {
   const { sim, told } = await begin(context, NIGHTLY, () => Promise.reject(new Error("its own")));
   await sim.advance(5_000);
   sim.setWallClocks("2025-02-01T00:00Z");
@@ -128,7 +128,7 @@ test("errors of the function, a clock far behind the last tick, and a foreign re
   assert.match(told.at(-1)!, /its own/, "the advice to delete the key lets the job run again");
 });
 
-test("a changed expression or time zone starts at its deployment, and an unchanged one catches up", async (context) => {
+test("a changed expression or time zone takes effect from its deployment, and an unchanged one catches up", async (context) => {
   for (const [options, expected] of [
     [{ cron: "0 4 * * *" }, "03-03T04:00:00"],
     [{ ...NIGHTLY, timeZone: "America/New_York" }, "03-03T08:00:00"],
@@ -144,7 +144,7 @@ test("a changed expression or time zone starts at its deployment, and an unchang
     const first = sim.engines[0].schedule("job", options, work);
     await sim.advance(2_000);
     await sim.wait(first.close());
-    // The next replica starts after the first tick of the new timetable, which is still due.
+    // The next replica starts after the new schedule's first occurrence, which is still due.
     sim.setWallClocks("2025-03-03T12:00Z");
     sim.engines[1].schedule("job", options, work);
     await sim.advance(2_000);
@@ -152,7 +152,7 @@ test("a changed expression or time zone starts at its deployment, and an unchang
   }
 });
 
-test("a tick runs late only within misfireGraceMs", async (context) => {
+test("an occurrence runs late only within misfireGraceMs", async (context) => {
   for (const [options, expected] of [
     [{ misfireGraceMs: 8 * HOUR_MS }, "missed missed missed"],
     [{ misfireGraceMs: 10 * HOUR_MS, missed: "skip" }, "missed missed n1"],
@@ -165,7 +165,7 @@ test("a tick runs late only within misfireGraceMs", async (context) => {
   }
 });
 
-test("catching up after a year takes two writes, and reports the rest of the missed ticks as one span", async (context) => {
+test("catching up after a year takes two writes and reports the remaining misfires as one span", async (context) => {
   const sim = await Replicas.open(context);
   sim.setWallClocks("2025-03-01T00:00:01Z");
   const skipped: SkippedTick[] = [];
@@ -191,7 +191,7 @@ test("runs that hang past heldMsMax remove no replica from the schedule", async 
   assert.equal(jobs[0]!.state, "stopping");
 });
 
-test("a change of the timetable runs a tick that both have, and reports the other ticks that were due", async (context) => {
+test("a schedule change runs an occurrence common to both schedules and reports the others that were due", async (context) => {
   for (const [cron, expected] of [
     ["0 3,15 * * *", ["03-01T03:00:00 missed", "03-02T03:00:00 ran"]],
     ["0 4 * * *", ["03-01T03:00:00 missed", "03-01T04:00:00 missed", "03-02T03:00:00 missed"]],
@@ -200,7 +200,7 @@ test("a change of the timetable runs a tick that both have, and reports the othe
     const told: string[] = [];
     const tell = (at: Date, what: string): number => told.push(`${at.toISOString().slice(5, 19)} ${what}`);
     await sim.wait(Promise.all(jobs.slice(1).map((job) => job.close())));
-    // The replica with the new timetable has waited for a day when it takes over.
+    // The replica with the new schedule takes over after waiting for a day.
     const options: ScheduleOptions = { cron, onSkipped: ({ scheduledAt, reason }) => tell(scheduledAt, reason) };
     sim.engines[1].schedule("job", options, ({ scheduledAt }) => tell(scheduledAt, "ran"));
     sim.crash(sim.node("n1"));

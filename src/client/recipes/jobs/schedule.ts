@@ -1,4 +1,4 @@
-/** A job whose function runs at each tick. The interfaces Recipes and Schedule describe it. */
+/** A job whose function runs on a schedule. See the Recipes and Schedule interfaces. */
 import { dateOf, type Clock } from "../../../host/clock.ts";
 import { checkChoice, checkNumber, checkOptions } from "../../checks.ts";
 import type { Schedule, ScheduleOptions } from "../../job.ts";
@@ -18,9 +18,9 @@ const KNOWN: ReadonlySet<string> = new Set([
   "overlap",
   "onSkipped",
 ]);
-/** With `overlap: "allow"`, a tick is skipped while this many runs go on. */
+/** Maximum concurrent runs with `overlap: "allow"`. Further occurrences are skipped. */
 const OVERLAPPING_RUNS_MAX = 100;
-/** The grace period with `missed: "skip"`. It leaves time for the claim. */
+/** Grace period for `missed: "skip"`, which leaves time for the claim. */
 const SKIP_GRACE_MS = 1_000;
 
 export class ScheduledJob extends Job implements Schedule {

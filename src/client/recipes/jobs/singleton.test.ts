@@ -4,7 +4,7 @@ import { createTestCluster } from "../../../testing/test-cluster.ts";
 import { abortOf, gate } from "../../test/waiting.ts";
 import { Replicas } from "../test/replicas.ts";
 
-test("a singleton moves when its host dies, and at once when its host closes", async () => {
+test("a singleton fails over when its host dies, and immediately when its host closes", async () => {
   await using cluster = await createTestCluster({ seed: 1, nodes: 5 });
   const running = new Set<string>();
   for (const engine of cluster.engines) {
@@ -26,7 +26,7 @@ test("a singleton moves when its host dies, and at once when its host closes", a
   assert.equal(new Set([first, second, await hostAfter(100)]).size, 3);
 });
 
-test("the pause after failures doubles up to a minute, and more replicas do not shorten restartDelayMs", async (context) => {
+test("the backoff after failures doubles up to a minute, and more replicas do not shorten restartDelayMs", async (context) => {
   const sim = await Replicas.open(context);
   const failed: number[] = [];
   const returned: number[] = [];
@@ -40,7 +40,7 @@ test("the pause after failures doubles up to a minute, and more replicas do not 
   assert.deepEqual(gaps(returned), [10, 10, 10, 10]);
 });
 
-test("bull 308 and 484: heldMsMax moves a job that hangs, and tells its host, which can still close", async (context) => {
+test("bull 308 and 484: heldMsMax moves a hung job and notifies its host, which can still close", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   const errors: unknown[] = [];
@@ -55,7 +55,7 @@ test("bull 308 and 484: heldMsMax moves a job that hangs, and tells its host, wh
   assert.ok(sim.now - begunAt < 10_000);
 });
 
-test("the signal of a run aborts when its function has settled, so that nothing it has started goes on", async (context) => {
+test("a run's signal aborts when its function settles, stopping anything that it started", async (context) => {
   const sim = await Replicas.open(context);
   const signals: AbortSignal[] = [];
   sim.engines[0].singleton("job", ({ signal }) => signals.push(signal));
@@ -63,7 +63,7 @@ test("the signal of a run aborts when its function has settled, so that nothing 
   assert.equal(signals[0]?.aborted, true);
 });
 
-test("a job that can never get its lock says why, and its signal closes it", async (context) => {
+test("a job that can never acquire its lock reports why, and its signal closes it", async (context) => {
   const sim = await Replicas.open(context);
   const stop = new AbortController();
   const job = sim.engines[0].singleton("job", { ttlMs: 1, signal: stop.signal, onError: (error) => stop.abort(error) }, () => {});

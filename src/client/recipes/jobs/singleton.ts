@@ -1,4 +1,4 @@
-/** A job whose function runs once in each turn. */
+/** A job whose function runs once per lock acquisition. */
 import { checkChoice, checkNumber, checkOptions } from "../../checks.ts";
 import type { Singleton, SingletonOptions } from "../../job.ts";
 import type { HeldContext } from "../../lock.ts";
@@ -8,7 +8,7 @@ import { Job, JOB_OPTIONS, RESTART_DELAY_MS } from "./job.ts";
 
 const KNOWN: ReadonlySet<string> = new Set([...JOB_OPTIONS, "onReturn", "restartDelayMs"]);
 
-/** The interface Recipes describes it. */
+/** See the Recipes interface. */
 export function startSingleton(
   scope: Scope,
   name: string,
@@ -26,7 +26,7 @@ export function startSingleton(
       if (turn.isOver()) return "again";
       const hasReturned = await turn.run(work);
       if (hasReturned && onReturn === "stop") return "stop";
-      // The lock is kept during the pause. Otherwise the next replica would start at once.
+      // Hold the lock during the delay; otherwise the next replica would start immediately.
       await turn.ending.sleep(scope.host.clock, restartDelayMs);
       return hasReturned || turn.isOver() ? "again" : "failed";
     },

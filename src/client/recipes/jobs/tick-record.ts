@@ -1,6 +1,6 @@
 /**
- * The key in which a schedule remembers its last tick (docs/formats.md). Each write compares the
- * record that its writer has last seen, and the ownership of the lock.
+ * The key in which a schedule records its last occurrence (docs/formats.md). Every write is
+ * conditional on the record that the writer last saw and on lock ownership.
  */
 import { EngineError } from "../../../errors.ts";
 import { decodeJson } from "../../../host/text.ts";
@@ -10,20 +10,20 @@ import type { RecipeHost } from "../scope.ts";
 import type { JobTurn } from "./job-turn.ts";
 import type { Timetable } from "./ticks.ts";
 
-/** Both are instants, and confirmed <= claimed. */
+/** Both are timestamps, and confirmed <= claimed. */
 export interface TickMarks {
-  /** A tick up to here may be started only by the replica that has claimed it. */
+  /** Occurrences up to here may be started only by the replica that claimed them. */
   readonly claimed: number;
-  /** Each tick up to here was started or reported. */
+  /** Every occurrence up to here was started or reported. */
   readonly confirmed: number;
 }
 
-/** What this replica knows about its schedule before it has read the record. */
+/** What this replica knows about its schedule before reading the record. */
 export interface ScheduleOrigin {
   readonly timetable: Timetable;
-  /** The instant of the call of schedule(). */
+  /** When schedule() was called. */
   readonly since: number;
-  /** The cluster at that instant, or "" if it was unknown. */
+  /** The cluster ID at that time, or "" if unknown. */
   readonly clusterId: string;
 }
 
@@ -33,16 +33,16 @@ interface StoredRecord extends TickMarks {
 }
 
 export class TickRecord {
-  /** The timetable of the stored record, while it is not this replica's. */
+  /** The stored timetable, if it differs from this replica's. */
   otherTimetable: Timetable | undefined;
-  /** True while the stored record is that of another cluster. */
+  /** Whether the stored record was written by a different cluster. */
   isRestored = false;
   readonly #turn: JobTurn;
   readonly #host: RecipeHost;
   readonly #origin: ScheduleOrigin;
   readonly #key: string;
   #marks: TickMarks;
-  /** It is 0 while the key is not known to exist. */
+  /** 0 until the key is known to exist. */
   #modRevision = 0;
 
   constructor(turn: JobTurn, host: RecipeHost, origin: ScheduleOrigin) {
@@ -51,7 +51,7 @@ export class TickRecord {
     this.#origin = origin;
     // Below NAME/, so that the permission for the lock covers it. It has no lease, so it is no candidate.
     this.#key = `${turn.holder.request.name}/last-tick`;
-    // A backup may be older than the record.
+    // A backup may predate the record.
     const isRestored = origin.clusterId !== "" && origin.clusterId !== host.clusterId();
     const since = isRestored ? Math.floor(host.clock.wallNow()) : origin.since;
     this.#marks = { claimed: since, confirmed: since };
@@ -61,14 +61,14 @@ export class TickRecord {
     return this.#marks;
   }
 
-  /** Creates the record, or reads the one that is there. */
+  /** Creates the record or reads the existing one. */
   async open(): Promise<void> {
     await this.write(this.#marks);
   }
 
   /**
-   * Resolves with false if the record is not the one last seen. `marks` then has the present one.
-   * It tries again through an outage, until the turn is over.
+   * Resolves with false if the record has changed since it was last seen, in which case `marks` is
+   * updated. Retries through outages until the tenure ends.
    */
   async write(marks: TickMarks): Promise<boolean> {
     for (;;) {
@@ -105,14 +105,15 @@ export class TickRecord {
     const [found] = result.results;
     this.#modRevision = found?.modRevision ?? 0;
     if (found !== undefined) this.#adopt(recordOf(found));
-    // An earlier try may have applied without an answer. The token shows that it was this holder's.
+    // An earlier attempt may have been applied with its response lost. The fencing token proves
+    // that it was ours.
     return found?.text() === value;
   }
 
   #adopt({ claimed, confirmed, timetable = {}, cluster }: StoredRecord): void {
     this.otherTimetable = JSON.stringify(timetable) === JSON.stringify(this.#origin.timetable) ? undefined : timetable;
     this.isRestored = cluster !== this.#host.clusterId();
-    // After a restore, any tick since the backup may have run in the old cluster.
+    // After a restore, any occurrence since the backup may already have run in the old cluster.
     this.#marks = { claimed: this.isRestored ? Math.max(claimed, Math.floor(this.#host.clock.wallNow())) : claimed, confirmed };
   }
 }

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { code } from "../../test/failing.ts";
 import { lastTickIn, ticksOf } from "./ticks.ts";
 
-/** Returns the next three ticks as days and times in UTC. */
+/** Returns the next three occurrences as UTC days and times. */
 function three(options: Parameters<typeof ticksOf>[0], after: string): string {
   const next = ticksOf(options);
   let tick = Date.parse(after);
@@ -12,14 +12,14 @@ function three(options: Parameters<typeof ticksOf>[0], after: string): string {
 
 const timeZone = "Europe/Berlin";
 
-test("a local time that summer time skips runs at the change", () => {
+test("a local time skipped by DST runs at the transition", () => {
   assert.equal(three({ cron: "30 2 * * *", timeZone }, "2025-03-29T00:00Z"), "29T01:30 30T01:00 31T00:30");
   assert.equal(three({ cron: "15,30 2,14 * * *", timeZone }, "2025-03-30T00:00Z"), "30T01:00 30T12:15 30T12:30");
   assert.equal(three({ cron: "30 23 * * *", timeZone: "America/Nuuk" }, "2024-03-30T00:00Z"), "30T01:30 31T01:00 01T00:30");
   assert.equal(three({ cron: "15 2 * * *", timeZone: "Australia/Lord_Howe" }, "2025-10-03T00:00Z"), "03T15:45 04T15:30 05T15:15");
 });
 
-test("a local time that summer time doubles runs once", () => {
+test("a local time repeated by DST runs once", () => {
   assert.equal(three({ cron: "30 2 * * *", timeZone }, "2025-10-25T00:00Z"), "25T00:30 26T00:30 27T01:30");
   assert.equal(three({ cron: "30 2,14 * * *", timeZone }, "2025-10-26T00:00Z"), "26T00:30 26T13:30 27T01:30");
   assert.equal(three({ cron: "0,30 2 * * *", timeZone }, "2025-10-25T23:00Z"), "26T00:00 26T00:30 27T01:00");
@@ -37,7 +37,7 @@ test("hourly and faster jobs keep their pace across both DST transitions", () =>
       ["*/10 * * * *", 600_000],
       ["0 * * * *", 3_600_000],
     ] as const) {
-      // Its clocks change by half an hour.
+      // Lord Howe's clocks shift by half an hour.
       if (zone === "Australia/Lord_Howe" && stepMs === 3_600_000) continue;
       const next = ticksOf({ cron, timeZone: zone });
       for (const transition of transitions.map(Date.parse)) {
@@ -55,12 +55,12 @@ test("hourly and faster jobs keep their pace across both DST transitions", () =>
   assert.equal(three({ cron: "30 0-6 * * *", timeZone }, "2025-10-26T00:00Z"), "26T00:30 26T01:30 26T02:30");
 });
 
-test("a field may be a start with a step", () => {
+test("a field can be a start value with a step", () => {
   assert.equal(three({ cron: "5/15 * * * *" }, "2025-03-08T00:30Z"), "08T00:35 08T00:50 08T01:05");
   assert.equal(three({ cron: "0 0/5 * * * ?" }, "2025-03-08T00:06Z"), "08T00:10 08T00:15 08T00:20");
 });
 
-test("the last tick of an interval is the one that a walk over all ticks ends at", () => {
+test("the last occurrence in an interval matches the one found by iterating", () => {
   for (const options of [{ everyMs: 3_333_333 }, { cron: "7,8 1-3 * * 0", timeZone }]) {
     const next = ticksOf(options);
     const after = Date.parse("2025-10-18T00:00Z");
@@ -69,14 +69,14 @@ test("the last tick of an interval is the one that a walk over all ticks ends at
   }
 });
 
-test("ticks depend neither on the machine's zone nor on when a replica starts", () => {
+test("occurrences depend on neither the machine's time zone nor when a replica starts", () => {
   process.env["TZ"] = "America/New_York";
   assert.equal(three({ cron: "0 30 2 * * *" }, "2025-03-08T00:00Z"), "08T02:30 09T02:30 10T02:30");
   assert.equal(three({ cron: "@daily", timeZone: "UTC" }, "2025-03-08T00:00Z"), "09T00:00 10T00:00 11T00:00");
   assert.equal(three({ everyMs: 900_000 }, "2025-03-08T00:07Z"), "08T00:15 08T00:30 08T00:45");
 });
 
-test("what is no schedule, or never ticks, is refused", () => {
+test("a schedule that is invalid or never fires is rejected", () => {
   const crons = ["", "* * *", "61 * * * *", "0 0 30 2 *", "2030-01-01T00:00:00"].map((cron) => ({ cron }));
   const others = [
     { everyMs: 1 },

@@ -1,12 +1,12 @@
 /**
- * The instants at which a schedule ticks, in milliseconds since the Unix epoch.
+ * Computes a schedule's occurrences, in milliseconds since the Unix epoch.
  *
- * The library croner finds the local times that an expression matches. This file turns them into
- * instants, with these rules for daylight saving time:
+ * The croner library finds the local times that match an expression. This file converts them to
+ * instants, with these rules for daylight saving time (DST):
  *
- * * A local time that is skipped runs at the transition.
- * * A local time that is repeated runs once, unless the minute field has a wildcard or a step, or the
- *   hours before and after it match too. Such a job is periodic, and keeps its pace.
+ *   - A skipped local time runs at the transition.
+ *   - A repeated local time runs once, unless the minute field has a wildcard or step, or the hours
+ *     before and after it also match. Such a job is periodic and keeps its cadence.
  */
 import type { Cron, CronPattern } from "croner";
 import { invalidArgument, messageOf } from "../../../errors.ts";
@@ -19,14 +19,14 @@ import loadCroner from "./load-croner.cts";
 const EVERY_MS_MIN = 10;
 const HOUR_MS = 3_600_000;
 const DAY_MS = 86_400_000;
-/** No time zone sets its clocks back by more. */
+/** No time zone sets its clocks back by more than this. */
 const REPEAT_MS_MAX = 3 * HOUR_MS;
 const EVERY_MS_MAX = 3_660 * DAY_MS;
 
-/** Returns the first tick after an instant, or Infinity if there is none. */
+/** Returns the first occurrence after an instant, or Infinity if there is none. */
 export type NextTick = (after: number) => number;
 
-/** Returns how many milliseconds a zone's clocks are ahead of UTC at an instant. */
+/** Returns a zone's UTC offset at an instant, in milliseconds (positive if ahead of UTC). */
 type OffsetAt = (instant: number) => number;
 
 export type Timetable = Pick<ScheduleOptions, "cron" | "everyMs" | "timeZone">;
@@ -40,10 +40,10 @@ export function ticksOf({ cron, everyMs, timeZone }: Timetable): NextTick {
   return (after) => (Math.floor(after / everyMs) + 1) * everyMs;
 }
 
-/** Returns the last tick in (after, until], which must contain one. It takes logarithmic time. */
+/** Returns the last occurrence in (after, until], which must contain one, by binary search. */
 export function lastTickIn(nextTick: NextTick, after: number, until: number): number {
   let last = nextTick(after);
-  // There is no tick in (end, until].
+  // Invariant: there is no occurrence in (end, until].
   for (let end = Math.floor(until); nextTick(last) <= end;) {
     const middle = Math.floor((last + end) / 2);
     const tick = nextTick(middle);
@@ -67,7 +67,8 @@ function cronTicks(expression: string, timeZone: string | undefined): NextTick {
   return (after) => {
     const [earlier, later] = [offsetAt(after - REPEAT_MS_MAX), offsetAt(after + REPEAT_MS_MAX)];
     if (earlier <= later) return nextFirstPass(after);
-    // The clocks are set back nearby, and repeat the local times from `transition + later` to `repeatEnd`.
+    // The clocks are set back nearby, repeating the local times from `transition + later` to
+    // `repeatEnd`.
     const transition = transitionIn(after - REPEAT_MS_MAX, after + REPEAT_MS_MAX, offsetAt);
     const repeatEnd = transition + earlier;
     const local = nextLocal(Math.max(after, transition - 1) + later);
@@ -77,7 +78,7 @@ function cronTicks(expression: string, timeZone: string | undefined): NextTick {
   };
 }
 
-/** A local time is written as the instant at which a clock in UTC shows it. */
+/** A local time is represented as the instant at which a UTC clock shows the same time. */
 interface LocalTimes {
   readonly nextLocal: NextTick;
   /** Returns whether the job runs at least hourly around this time. */
@@ -88,7 +89,7 @@ function localTimesOf(expression: string): LocalTimes {
   checkWords(expression, "cron");
   const croner = (loadCroner as unknown as () => { readonly Cron: typeof Cron; readonly CronPattern: typeof CronPattern })();
   try {
-    // sloppyRanges accepts a start with a step, such as 5/15, as Quartz and Kubernetes do.
+    // sloppyRanges allows a start with a step, such as 5/15, as in Quartz and Kubernetes.
     const syntax = { mode: "5-or-6-parts", sloppyRanges: true } as const;
     const cron = new croner.Cron(expression, { ...syntax, utcOffset: 0 });
     if (cron.getOnce() !== null) throw new Error("it is a date");
@@ -124,7 +125,7 @@ function firstInstantOf(local: number, offsetAt: OffsetAt): number {
   if (offsetAt(local - before) === before) return local - before;
   const after = offsetAt(local + DAY_MS);
   if (offsetAt(local - after) === after) return local - after;
-  // The clocks jump over the local time, somewhere between these two instants.
+  // The clocks skip this local time somewhere between these two instants.
   return transitionIn(local - after, local - before, offsetAt);
 }
 

@@ -1,6 +1,6 @@
 /**
- * One caller's way to a lock. A waiter that loses its place in an outage queues again, until its
- * time is over. However the waiting ends, it leaves no key behind that anybody renews.
+ * One caller's acquisition of a lock. A waiter that loses its position in an outage requeues until
+ * it times out. However the wait ends, it never leaves behind a key that is still kept alive.
  */
 import { EngineError } from "../../../errors.ts";
 import { randomLeaseId } from "../../../host/random.ts";
@@ -14,21 +14,21 @@ import { readHolder } from "./candidates.ts";
 import type { LockRequest } from "./lock-request.ts";
 import { enqueue, lookAhead, moveUp, type Enqueued } from "./queue.ts";
 
-/** A waiter whose time is over asks this long who the holder is. */
+/** Timeout for looking up the holder after a waiter has timed out. */
 const HOLDER_READ_MS = 1_000;
-/** A longer value is no name, and the holder is named by its key. */
+/** A larger value is not treated as a name, and the holder is identified by its key instead. */
 const HOLDER_BYTES_MAX = 256;
 
 export interface Patience {
-  /** It may be Infinity. */
+  /** May be Infinity. */
   readonly timeoutMs: number;
   readonly signal?: AbortSignal | undefined;
-  /** Gives up if there is an older candidate. */
+  /** Don't wait if there is an older candidate. */
   readonly isTry?: boolean;
 }
 
 export class Acquisition {
-  /** Ends the waiting. run() then rejects with its reason. */
+  /** Cancels the wait, making run() reject with its reason. */
   readonly ending: Ending = new Ending();
   readonly #scope: Scope;
   readonly #request: LockRequest;
@@ -44,7 +44,7 @@ export class Acquisition {
     this.#patience = patience;
   }
 
-  /** Resolves with the holder. Only a try can resolve with undefined. */
+  /** Resolves with the holder, or with undefined if a try fails. */
   async run(): Promise<Candidate | undefined> {
     const { timeoutMs, signal } = this.#patience;
     const undoAbort = this.ending.endOnAbort(signal);
@@ -53,9 +53,10 @@ export class Acquisition {
       return await this.#persist();
     } catch (error) {
       const left = this.leave();
-      // A key that is still on its way is removed when it has arrived. The caller need not wait.
+      // If the put is still in flight, the key is removed once it lands; the caller need not wait
+      // for that.
       const [told] = await Promise.all([this.#explain(error), this.#candidate === undefined ? undefined : left]);
-      // An error that a timer or a signal has caused would not show who waits here.
+      // An error raised by a timer or signal would not show the caller in its stack.
       if (EngineError.is(told)) Error.captureStackTrace(told);
       throw told;
     } finally {
@@ -64,7 +65,7 @@ export class Acquisition {
     }
   }
 
-  /** Removes the key, as soon as it is there. It never rejects. */
+  /** Removes the key once it exists. Never rejects. */
   async leave(): Promise<void> {
     const candidate = this.#candidate ?? (await this.#enqueuing?.catch(() => undefined))?.candidate;
     await candidate?.close();
@@ -86,7 +87,7 @@ export class Acquisition {
 
   #outlasts(error: unknown): boolean {
     if (!EngineError.is(error)) return false;
-    // If the client refuses a call at once, it refuses a lock at once, unless that waits for ever.
+    // If the client fails fast, so does the lock, unless it waits indefinitely.
     const isRefusal = !error.mayHaveApplied && (error.code === "UNAVAILABLE" || error.code === "OVERLOADED");
     if (isRefusal && !this.#hasWaited && Number.isFinite(this.#patience.timeoutMs)) return false;
     return error.code === "LOST" || isOutage(error);
@@ -116,7 +117,7 @@ export class Acquisition {
     return candidate;
   }
 
-  /** Names the holder in a TIMEOUT. If the cluster cannot tell who it is, the error blames the cluster. */
+  /** Adds the holder to a TIMEOUT. If the lookup fails, the error blames the cluster. */
   async #explain(error: unknown): Promise<unknown> {
     if (!EngineError.is(error, "TIMEOUT")) return error;
     try {
@@ -137,7 +138,7 @@ export class Acquisition {
   }
 }
 
-/** Names a holder by its value. The locks of etcd's own clients have an empty one. */
+/** Identifies a holder by its value, or by its key for etcd's own clients, whose values are empty. */
 function nameOf({ key, value }: KeyValue): string {
   return (value.length > 0 && value.length <= HOLDER_BYTES_MAX ? decodeText(value) : undefined) ?? key;
 }

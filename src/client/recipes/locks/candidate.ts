@@ -1,4 +1,4 @@
-/** One key in the queue of a lock, with its lease: first as a waiter, and then as the holder. */
+/** One key in a lock's queue, with its lease: first as a waiter, then as the holder. */
 import { EngineError, messageOf } from "../../../errors.ts";
 import type { Clock } from "../../../host/clock.ts";
 import type { Primitives } from "../../client.ts";
@@ -18,9 +18,9 @@ const RELEASED = "it was released by its holder";
 export class Candidate {
   readonly request: LockRequest;
   readonly key: string;
-  /** The create revision of the key. */
+  /** The fencing token: the key's create revision. */
   readonly token: number;
-  /** Ends with LOST as soon as the candidate cannot rely on its key, also when it is released. */
+  /** Ends with LOST as soon as the candidate cannot rely on its key, including on release. */
   readonly ending: Ending = new Ending();
   readonly #client: Primitives;
   readonly #clock: Clock;
@@ -38,13 +38,13 @@ export class Candidate {
     this.ending.onEnd(this.ending.endOnAbort(lease.signal, () => this.#lostError(LEASE_GONE)));
   }
 
-  /** Begins the holding. At `revision` the key was there, and no older candidate. */
+  /** Starts holding the lock. At `revision`, the key existed and no older candidate did. */
   hold(revision: Revision): void {
     const { name, heldMsMax } = this.request;
     const isGone = (batch: WatchBatch): boolean => {
       if (batch.kind === "progress") return false;
       if (batch.kind === "events") return batch.events.some((event) => departedBy(name, event) !== undefined);
-      // A restored backup can bring back an older candidate.
+      // Restoring a backup can resurrect an older candidate.
       return batch.reason === "restored" || batch.kvs[0]?.createRevision !== this.token || batch.kvs[0].lease !== this.#lease.id;
     };
     const watch = this.#client.watch(this.key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });
@@ -56,7 +56,7 @@ export class Candidate {
     this.ending.onEnd(this.limit(heldMsMax));
   }
 
-  /** Gives the lock up after this time, whatever its holder does. */
+  /** Releases the lock after `heldMsMax`, whatever its holder is doing. */
   limit(heldMsMax: number): Undo {
     if (heldMsMax === Number.POSITIVE_INFINITY) return () => {};
     const timer = this.#clock.setTimer(heldMsMax, () => this.onHeldTooLong());
@@ -65,7 +65,7 @@ export class Candidate {
 
   onHeldTooLong(): void {
     this.lose("it was held for longer than heldMsMax");
-    this.close().catch(() => {}); // It does not reject.
+    this.close().catch(() => {}); // Never rejects.
   }
 
   remainingMs(): number {
@@ -73,7 +73,7 @@ export class Candidate {
     return Math.max(0, Math.min(this.#lease.remainingMs(), this.#heldUntil - this.#clock.now()));
   }
 
-  /** Looks at the clocks, because the timers may not have fired yet. */
+  /** Checks the clocks directly, because the timers may not have fired yet. */
   isLost(): boolean {
     if (this.#clock.now() >= this.#heldUntil) this.onHeldTooLong();
     else if (this.remainingMs() === 0) this.lose(LEASE_GONE);
@@ -84,7 +84,7 @@ export class Candidate {
     if (this.isLost()) this.ending.throwIfOver();
   }
 
-  /** Aborts the signal and stops the renewals. The holder has the rest of the lease to stop its work. */
+  /** Aborts the signal and stops the keep-alives. The holder has the remaining TTL to stop its work. */
   lose(reason: string): void {
     this.ending.end(() => this.#lostError(reason));
     this.#lease.abandon();
@@ -110,8 +110,9 @@ export class Candidate {
   }
 
   /**
-   * Deletes the key, and throws LOST if the lock was lost before. The watch may not have told of a
-   * deletion yet, so the cluster is asked. Without its answer the lease's deadline decides.
+   * Deletes the key, and throws LOST if the lock had already been lost. The watch may not have
+   * delivered a deletion yet, so this checks with the cluster, falling back to the lease deadline
+   * if it does not respond.
    */
   async finish(): Promise<void> {
     if (this.#isReleased) return;

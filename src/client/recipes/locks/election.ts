@@ -1,4 +1,4 @@
-/** An election is a lock whose holder shows a value. The interface Election describes the calls. */
+/** Leader election: a lock whose holder publishes a value. See the Election interface. */
 import { EngineError } from "../../../errors.ts";
 import { toBytes } from "../../calls/arguments.ts";
 import { checkOptions, followSignal } from "../../checks.ts";
@@ -36,7 +36,7 @@ export class NamedElection implements Election {
   async campaign(options: CampaignOptions = {}): Promise<Leadership> {
     checkOptions(options, KNOWN_CAMPAIGN, "options");
     const request = toLockRequest(this.#name, options);
-    // The value is copied, because a candidate that queues again puts it again.
+    // Copy the value, because it is written again if the candidate requeues.
     const value = options.value === undefined ? request.value : new Uint8Array(toBytes(options.value, "value"));
     const patience = patienceOf(options, Number.POSITIVE_INFINITY);
     return new HeldLeadership((await acquire(this.#scope, { ...request, what: "leadership", value }, patience))!);
@@ -53,7 +53,7 @@ export class NamedElection implements Election {
     return {
       next: () => leaders.next(),
       return: () => {
-        // A generator would first wait for the next change.
+        // The generator would otherwise wait for the next change before returning.
         ending.end(() => closedError("the observer"));
         return leaders.return();
       },

@@ -1,9 +1,9 @@
-/** The holder of a lock or a leadership gets these objects. lock.ts describes their members. */
+/** The handles given to the holder of a lock or leadership. See lock.ts for their documentation. */
 import type { CallOptions, Value } from "../../kv.ts";
 import type { Leadership, Lock } from "../../lock.ts";
 import type { Candidate } from "./candidate.ts";
 
-/** The functions are bound, because callers take them apart: `({ txn, throwIfLost }) => ...`. */
+/** The methods are bound because callers destructure them: `({ txn, throwIfLost }) => ...`. */
 export class HeldLock implements Lock {
   readonly name: string;
   readonly key: string;
@@ -18,7 +18,7 @@ export class HeldLock implements Lock {
   }
 
   get signal(): AbortSignal {
-    // Whoever asks right after a pause gets an aborted signal, although no timer has fired yet.
+    // Right after a pause, the signal must already be aborted even though no timer has fired yet.
     this.#candidate.isLost();
     return this.#candidate.ending.signal;
   }

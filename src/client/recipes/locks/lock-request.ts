@@ -1,11 +1,11 @@
-/** Checks what callers ask of locks, elections and jobs, and fills in the defaults. */
+/** Validates the arguments of locks, elections and jobs, and applies defaults. */
 import { invalidArgument } from "../../../errors.ts";
 import { processName } from "../../../host/node-process.ts";
 import { checkNumber, describeValue } from "../../checks.ts";
 import type { Value } from "../../kv.ts";
 import type { HoldingOptions } from "../../lock.ts";
 
-/** The time to live of a lock or a presence whose caller names none. */
+/** Default TTL of a lock or presence key. */
 export const HOLDING_TTL_MS = 10_000;
 export const HOLDING_OPTIONS: readonly string[] = ["ttlMs", "owner", "appLagMsMax", "heldMsMax"];
 
@@ -15,11 +15,11 @@ export interface LockRequest {
   readonly value: Value;
   readonly ttlMs: number;
   readonly appLagMsMax: number | undefined;
-  /** It is Infinity if there is no limit. */
+  /** Infinity if unlimited. */
   readonly heldMsMax: number;
 }
 
-/** Throws INVALID_ARGUMENT. The client checks the bounds of a lease, which depend on its kind. */
+/** Throws INVALID_ARGUMENT. Lease limits vary by kind of client, so the client checks those. */
 export function toLockRequest(name: string, options: HoldingOptions): LockRequest {
   const { ttlMs = HOLDING_TTL_MS, owner = processName(), appLagMsMax, heldMsMax = Number.POSITIVE_INFINITY } = options;
   checkWords(name, "name");
@@ -30,7 +30,7 @@ export function toLockRequest(name: string, options: HoldingOptions): LockReques
   return { what: "lock", name, value: owner, ttlMs, appLagMsMax, heldMsMax };
 }
 
-/** Accepts text that is not empty. */
+/** Requires a non-empty string. */
 export function checkWords(text: unknown, argument: string): void {
   if (typeof text !== "string" || text === "")
     throw invalidArgument(argument, `it must be text that is not empty, not ${describeValue(text)}`);

@@ -1,4 +1,4 @@
-/** Locks under faults, in virtual time. Some tests name a pitfall that users of another library know. */
+/** Tests locks under faults, in virtual time. Some titles cite a known pitfall of another library. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { COMMIT_DELAY_MS } from "../../../core/raft/options.ts";
@@ -8,7 +8,7 @@ import { code } from "../../test/failing.ts";
 import { abortOf, gate } from "../../test/waiting.ts";
 import { Replicas } from "../test/replicas.ts";
 
-test("a free lock costs one round trip, its release another, and a waiter needs none of its own", async (context) => {
+test("acquiring a free lock and releasing it cost one round trip each, and a waiter needs no extra one", async (context) => {
   const sim = await Replicas.open(context);
   const leader = sim.engines.find((engine) => engine.isLeader())!;
   for (const from of sim.nodes)
@@ -23,7 +23,7 @@ test("a free lock costs one round trip, its release another, and a waiter needs 
   assert.equal(trips(), 2);
 });
 
-test("a hundred locks that are taken and released together are two entries of the log", async (context) => {
+test("acquiring and releasing 100 locks together takes two log entries", async (context) => {
   const sim = await Replicas.open(context);
   const index = (): number => sim.inside(sim.node("n1"))!.appliedIndex;
   const [a] = sim.engines;
@@ -33,7 +33,7 @@ test("a hundred locks that are taken and released together are two entries of th
   assert.equal(index() - before, 2);
 });
 
-test("a follower hears of a release without the delay of other commits", async (context) => {
+test("a follower learns of a release without the delay that other commits have", async (context) => {
   const sim = await Replicas.open(context);
   const [follower, , leader] = sim.engines;
   sim.isolate("n2");
@@ -42,7 +42,7 @@ test("a follower hears of a release without the delay of other commits", async (
     const lock = await sim.wait(leader.lock("a"));
     const waiter = follower.withLock("a", () => sim.now);
     await sim.advance(50);
-    // After a pause, the followers would hear of any commit at once.
+    // After an idle period, followers would learn of any commit immediately.
     await sim.wait(leader.put("b", "1"));
     const [releasedAt, takenAt] = await sim.wait(Promise.all([lock.release().then(() => sim.now), waiter]));
     lagsMs.push(takenAt - releasedAt);
@@ -50,7 +50,7 @@ test("a follower hears of a release without the delay of other commits", async (
   assert.ok(lagsMs.toSorted((a, b) => a - b)[10]! < COMMIT_DELAY_MS, lagsMs.join());
 });
 
-test("by default a waiter outlasts a crashed holder, and waits for a live one ttlMs and five seconds", async (context) => {
+test("by default a waiter outlasts a crashed holder, and waits ttlMs plus five seconds for a live one", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b, c] = sim.engines;
   await sim.wait(c.lock("a"));
@@ -63,7 +63,7 @@ test("by default a waiter outlasts a crashed holder, and waits for a live one tt
   assert.equal(Math.round((sim.now - begunAt) / 100), 70);
 });
 
-test("redlock 253, etcd3 57 and 110: on a silent link the signal aborts within ttlMs, before another holds", async (context) => {
+test("redlock 253, etcd3 57 and 110: on a silent connection the signal aborts within ttlMs, before another client acquires the lock", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   const lock = await sim.wait(a.lock("a", { ttlMs: 3_000 }));
@@ -77,7 +77,7 @@ test("redlock 253, etcd3 57 and 110: on a silent link the signal aborts within t
   assert.ok(at > cutAt && at < cutAt + 3_000 && at < takenAt - 250, `${cutAt} ${at} ${takenAt}`);
 });
 
-test("redlock 288: a lock that is held and a cluster without a majority give different errors", async (context) => {
+test("redlock 288: a held lock and quorum loss produce different errors", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   await sim.wait(a.lock("a", { owner: "a" }));
@@ -88,7 +88,7 @@ test("redlock 288: a lock that is held and a cluster without a majority give dif
   await assert.rejects(sim.wait(b.tryLock("a", { timeoutMs: 500 })), { details: { timeoutMs: 500, waitedFor: "quorum" } });
 });
 
-test("redlock 283 and 169: without a majority close() resolves in a second, and finished work stays finished", async (context) => {
+test("redlock 283 and 169: without a quorum, close() resolves within a second and finished work stays finished", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   const held = await sim.wait(
@@ -108,7 +108,7 @@ test("redlock 283 and 169: without a majority close() resolves in a second, and 
   assert.equal(await sim.wait(b.count({ all: true })), 0);
 });
 
-test("etcd3 158 and 176: an election has one leader after an outage of all members", async (context) => {
+test("etcd3 158 and 176: an election has one leader after a full cluster outage", async (context) => {
   const sim = await Replicas.open(context);
   const signals: AbortSignal[] = [];
   for (const engine of sim.engines) {
@@ -127,7 +127,7 @@ test("etcd3 158 and 176: an election has one leader after an outage of all membe
   assert.equal(await sim.wait(sim.engines[0].count({ prefix: "e/" })), 2, "the third candidate has queued again");
 });
 
-test("bull 1416: a holder that was paused or suspended knows it before any timer has fired", async (context) => {
+test("bull 1416: a paused or suspended holder detects it before any timer fires", async (context) => {
   for (const [stop, goOn] of [
     ["pause", "resume"],
     ["suspend", "wake"],
@@ -155,7 +155,7 @@ test("redlock 309, bullmq 3183 and 3056: a blocked event loop keeps its lock, up
   assert.ok((await kept.txn({})).succeeded);
 });
 
-test("a closing client ends its waiters and observers, and releases each lock when its work has settled", async (context) => {
+test("a closing client cancels its waiters and observers, and releases each lock once its work settles", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   await sim.wait(Promise.all([a.lock("plain"), b.lock("busy"), a.register("here", "")]));
@@ -180,7 +180,7 @@ test("a closing client ends its waiters and observers, and releases each lock wh
   assert.equal((await observed).done, true);
 });
 
-test("a closing client releases a lock that is all it has", async (context) => {
+test("a closing client releases a lock that is its only resource", async (context) => {
   const sim = await Replicas.open(context);
   const [a, b] = sim.engines;
   await sim.wait(a.lock("a"));
@@ -188,7 +188,7 @@ test("a closing client releases a lock that is all it has", async (context) => {
   assert.notEqual(await sim.wait(b.tryLock("a")), undefined);
 });
 
-test("a candidate of another client counts, however that prints the id of its lease", async (context) => {
+test("another client's candidate counts, however that client formats its lease ID", async (context) => {
   const sim = await Replicas.open(context);
   const [a] = sim.engines;
   for (const [id, suffix] of [

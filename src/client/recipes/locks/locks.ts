@@ -1,4 +1,4 @@
-/** The calls lock(), tryLock() and withLock(). The interface Recipes describes them. */
+/** Implements lock(), tryLock() and withLock(). See the Recipes interface. */
 import { checkOptions, checkSignal, checkTimeout } from "../../checks.ts";
 import type { CallOptions } from "../../kv.ts";
 import type { Lock, LockOptions } from "../../lock.ts";
@@ -9,7 +9,7 @@ import type { Candidate } from "./candidate.ts";
 import { HeldLock } from "./held-lock.ts";
 import { checkCallback, HOLDING_OPTIONS, toLockRequest, type LockRequest } from "./lock-request.ts";
 
-/** By default a waiter outlasts the lease of a crashed holder by this time. */
+/** By default, a waiter outlasts a crashed holder's lease by this margin. */
 const WAIT_BEYOND_TTL_MS = 5_000;
 export const LOCK_OPTIONS: ReadonlySet<string> = new Set([...HOLDING_OPTIONS, "signal", "timeoutMs"]);
 
@@ -38,7 +38,7 @@ export async function withLock<T>(
     holder.throwIfLost();
     const result = await work(new HeldLock(holder));
     await holder.finish();
-    // The key is gone, so the caller need not wait for the end of the lease.
+    // The key is already deleted, so the caller need not wait for the lease to be revoked.
     holder.close().then(onSettled, onSettled);
     return result;
   } catch (error) {
@@ -61,8 +61,8 @@ export function patienceOf({ timeoutMs, signal }: CallOptions, defaultMs: number
 }
 
 /**
- * Acquires a lock that ends with its client. With `settled`, a closing client aborts the signal at
- * once, but releases the lock only after that promise has resolved.
+ * Acquires a lock that is released when its client closes. With `settled`, closing aborts the
+ * signal immediately but releases the lock only after that promise resolves.
  */
 export async function acquire(
   scope: Scope,

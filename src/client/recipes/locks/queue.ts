@@ -1,10 +1,10 @@
 /**
- * Puts a candidate into the queue of a name, and waits until it is the oldest.
+ * Enqueues a candidate for a lock and waits until it is the oldest.
  *
- * Nobody can become older than a key that exists. So a waiter that knows all older candidates only
- * counts them off in a watch, and takes over without another round trip. The same watch shows its
- * own key, so it cannot take over at a revision at which that is gone. A waiter far back in the
- * queue watches one key ahead of it, and then looks again.
+ * No new key can be older than an existing one, so a waiter that knows all older candidates just
+ * counts them off in a watch and takes over without another round trip. The same watch covers its
+ * own key, so it cannot take over at a revision at which that key is gone. A waiter far back in the
+ * queue watches one key ahead of it, then rereads the queue.
  */
 import { EngineError } from "../../../errors.ts";
 import type { Primitives } from "../../client.ts";
@@ -16,18 +16,18 @@ import { Candidate, KEY_GONE } from "./candidate.ts";
 import { departedBy, isCandidate, keyOfCandidate, LOOK_KEYS_MAX, readHolder, suffixOf } from "./candidates.ts";
 import type { LockRequest } from "./lock-request.ts";
 
-/** The candidates before one's own, as of a revision. */
+/** The candidates ahead in the queue, as of a revision. */
 export interface Ahead {
-  /** The oldest comes first. The list is empty only if there is none. */
+  /** Oldest first. Empty only if there are none. */
   readonly older: readonly KeyValue[];
-  /** Says that the list has all of them. */
+  /** Whether the list includes all of them. */
   readonly isComplete: boolean;
   readonly revision: Revision;
 }
 
 export interface Enqueued {
   readonly candidate: Candidate;
-  /** It is undefined if the name has too many keys to tell at once. */
+  /** Undefined if the name has too many keys for one read. */
   readonly ahead: Ahead | undefined;
 }
 
@@ -35,7 +35,7 @@ export interface Enqueued {
 export async function enqueue(scope: Scope, request: LockRequest, id: LeaseId, timeoutMs: number): Promise<Enqueued> {
   const { client } = scope;
   const { name, value, ttlMs, appLagMsMax } = request;
-  // The range comes first, so that every key in it is older.
+  // The range comes first, so every key in it is older.
   const success = [
     { range: { prefix: `${name}/` }, limit: LOOK_KEYS_MAX },
     { put: keyOfCandidate(name, id), value, lease: id },
@@ -45,13 +45,13 @@ export async function enqueue(scope: Scope, request: LockRequest, id: LeaseId, t
     client.txn({ success }, { timeoutMs }),
   ]);
   if (granted.status === "rejected") {
-    // If only the answer got lost, a key without a holder would block the name for ttlMs.
+    // If only the response was lost, an orphaned key would block the lock for ttlMs.
     if (EngineError.is(granted.reason) && granted.reason.mayHaveApplied) client.leases.revoke(id).catch(() => {});
     throw granted.reason;
   }
   try {
     if (put.status === "rejected" && !isLeaseMissing(put.reason)) throw put.reason;
-    // On the way to etcd the transaction can overtake the grant.
+    // Against etcd, the transaction can overtake the grant.
     const { revision, results } = put.status === "fulfilled" ? put.value : await client.txn({ success }, { timeoutMs });
     const candidate = new Candidate(scope, request, granted.value, revision);
     const page = results[0]!;
@@ -71,7 +71,7 @@ function aheadIn({ kvs, more, revision }: RangeResult, { request, token }: Candi
 export async function lookAhead(client: Primitives, candidate: Candidate): Promise<Ahead> {
   const { token } = candidate;
   const { name } = candidate.request;
-  // The client may read "eventual" by default. Any answer that includes the own put is safe.
+  // The client may default to "eventual" reads. Any result that includes our own put is safe.
   const fresh = { minRevision: token };
   const page = await client.range(
     { prefix: `${name}/` },
@@ -89,8 +89,8 @@ export async function lookAhead(client: Primitives, candidate: Candidate): Promi
 }
 
 /**
- * Waits until the queue has moved. Resolves with an empty list if it is the candidate's turn, and
- * with undefined if it must look again. Throws LOST.
+ * Waits for the queue to advance. Resolves with an empty list if the candidate is now first, or
+ * with undefined if it must reread the queue. Throws LOST.
  */
 export async function moveUp(client: Primitives, candidate: Candidate, ahead: Ahead): Promise<Ahead | undefined> {
   const { name } = candidate.request;

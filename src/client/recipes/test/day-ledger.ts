@@ -1,4 +1,4 @@
-/** Keeps what the replicas of a simulated day have done, and notes each promise that they break. */
+/** Records what the replicas of a simulated day do, and every guarantee that they violate. */
 import type { SkippedTick } from "../../job.ts";
 import type { HeldContext } from "../../lock.ts";
 
@@ -17,11 +17,11 @@ export interface DayHolder {
   readonly held: HeldContext;
   readonly signal: AbortSignal;
   isAlive(): boolean;
-  /** Tells whether its process has run for so long that its timers have fired. */
+  /** Returns whether the holder's process has been running long enough for its timers to fire. */
   isAwake(): boolean;
 }
 
-/** A counter in another system. It refuses whoever has a lower token than one that it has seen. */
+/** A counter in an external system that rejects fencing tokens lower than the highest that it has seen. */
 interface FencedCounter {
   token: number;
   value: number;

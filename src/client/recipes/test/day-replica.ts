@@ -1,4 +1,4 @@
-/** The application that runs on each machine of a simulated day. It uses every recipe. */
+/** The application that runs on each machine in a simulated day. It uses every recipe. */
 import { EngineError } from "../../../errors.ts";
 import type { SimProcess } from "../../../testing/simulated/sim-process.ts";
 import type { SimRandom } from "../../../testing/simulated/sim-random.ts";
@@ -9,7 +9,7 @@ import type { DayLedger } from "./day-ledger.ts";
 
 export const DAY_TICK_MS = 5_000;
 export const DAY_VIEWED = { prefix: "seen/" };
-/** After a suspension, a signal aborts when the engine next looks at the clocks, within a second. */
+/** After a suspend, a signal aborts at the engine's next clock check, within a second. */
 const WAKING_MS = 1_500;
 const OUTAGES: ReadonlySet<string> = new Set(["LOST", "TIMEOUT", "UNAVAILABLE", "NOT_FOUND"]);
 
@@ -18,14 +18,14 @@ interface Parts {
   readonly process: SimProcess;
   readonly random: SimRandom;
   readonly ledger: DayLedger;
-  /** It differs between two starts of one machine. */
+  /** Unique to each start of a machine. */
   readonly owner: string;
 }
 
 export class DayReplica {
   readonly owner: string;
   view: View | undefined;
-  /** The virtual time at which the process last went on after a pause or a suspension. */
+  /** The virtual time at which the process last resumed from a pause or suspend. */
   wokeAt = 0;
   readonly #parts: Parts;
 
@@ -67,7 +67,10 @@ export class DayReplica {
     ledger.onHolder(name, { held, signal: held.signal, isAlive: () => process.alive, isAwake });
   }
 
-  /** Adds one to the counter. It ignores the signal on purpose, so only the token protects the write. */
+  /**
+   * Increments the counter. Deliberately ignores the signal, so only the fencing token protects the
+   * write.
+   */
   async #work(name: string, { token, txn }: HeldContext): Promise<void> {
     const { ledger, random } = this.#parts;
     const value = ledger.read(name, token) + 1;
@@ -78,7 +81,7 @@ export class DayReplica {
     });
   }
 
-  /** Repeats the step until it resolves with something. */
+  /** Repeats the step until it resolves with a value. */
   #repeat(step: () => Promise<unknown>): void {
     const again = async (): Promise<void> => {
       while ((await step().catch((error: unknown) => this.#onError(error))) === undefined) await this.#sleep(500);

@@ -1,6 +1,7 @@
 /**
- * A day of five replicas in virtual time. Up to three faults overlap, and then comes a calm, at
- * whose end everything must work again. The seed decides all of it.
+ * Simulates a day with five replicas in virtual time. Up to three overlapping faults are followed
+ * by a quiet period, by the end of which everything must work again. The seed determines the whole
+ * run.
  */
 import { SimCluster, type SimNode } from "../../../testing/simulated/sim-cluster.ts";
 import { WALL_EPOCH_MS } from "../../../testing/simulated/sim-process.ts";
@@ -14,9 +15,9 @@ const FAULT_MS_MAX = 25_000;
 const STEP_MS_MAX = 25_000;
 const CALM_MS = 35_000;
 const SAMPLE_MS = 1_000;
-/** With the default timing, heartbeats would be most of the work. */
+/** With the default timing, heartbeats would dominate the run time. */
 const TIMING = { heartbeatMs: 500, electionTimeoutMs: 1_500 };
-/** Otherwise each restart would apply hours of log. History still reaches back to the last calm. */
+/** Avoids replaying hours of log at each restart. History still covers the last quiet period. */
 const SHORT_MEMORY = { snapshotLogBytesMin: 64 << 10, historyMs: 300_000, historyRevisionsMin: 100 };
 const WORKS = ["writes under lock", "writes under election", "writes under singleton", "ticks started"];
 
@@ -25,11 +26,11 @@ export type DayResult = Pick<DayLedger, "broken" | "counts">;
 interface DayOptions {
   readonly seed: number;
   readonly hours: number;
-  /** Only this promise ends the run when it is broken. A planted bug often breaks others first. */
+  /** Only a violation of this guarantee stops the run, because a mutant often violates others first. */
   readonly sought?: DayPromise;
 }
 
-/** Runs until the time is over, or until a promise is broken. */
+/** Runs until the time is up or a guarantee is violated. */
 export async function simulate({ seed, hours, sought }: DayOptions): Promise<DayResult> {
   return new Day(seed).run(hours * 3_600_000, sought);
 }
@@ -41,9 +42,9 @@ class Day {
   readonly #random: SimRandom;
   readonly #ledger = new DayLedger();
   readonly #replicas = new Map<SimNode, DayReplica>();
-  /** Holds what the views have shown at each revision since the last calm. */
+  /** What the views showed at each revision since the last quiet period. */
   readonly #shown = new Map<number, Set<string>>();
-  /** The faults come in shuffled rounds, so that a short run has each kind. */
+  /** Faults come in shuffled rounds so that even a short run includes every kind. */
   #faults: (typeof DAY_FAULTS)[number][] = [];
   #uncheckedTickMs = DAY_TICK_MS;
 
@@ -66,7 +67,7 @@ class Day {
       for (const node of this.#random.shuffle(nodes).slice(0, 1 + this.#random.below(3))) {
         mends.push(this.#break(node));
         await this.#pass(this.#random.below(FAULT_MS_MAX));
-        // Half of the faults come in the milliseconds in which a tick is claimed.
+        // Half of the faults strike in the few milliseconds in which an occurrence is claimed.
         if (this.#random.chance(0.5)) await this.#pass(DAY_TICK_MS - (scheduler.now % DAY_TICK_MS) + this.#random.between(0, 10));
       }
       for (const mend of mends) mend();
@@ -76,7 +77,7 @@ class Day {
     return this.#ledger;
   }
 
-  /** Begins the next fault, and returns the function that ends it. */
+  /** Injects the next fault and returns a function that heals it. */
   #break(node: SimNode): () => void {
     const cluster = this.#cluster;
     if (this.#faults.length === 0) this.#faults = this.#random.shuffle(DAY_FAULTS);

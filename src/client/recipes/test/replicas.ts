@@ -1,4 +1,4 @@
-/** Three simulated members for the tests of recipes. Time passes only in advance() and wait(). */
+/** Three simulated members for recipe tests. Time advances only in advance() and wait(). */
 import type { TestContext } from "node:test";
 import { SimCluster } from "../../../testing/simulated/sim-cluster.ts";
 import { WALL_EPOCH_MS } from "../../../testing/simulated/sim-process.ts";
@@ -9,7 +9,7 @@ const NAMES = ["n1", "n2", "n3"];
 
 export class Replicas extends SimCluster {
   static async open(context: TestContext): Promise<Replicas> {
-    // The last member leads, so that a fault of the first ones causes no election.
+    // The last member is the leader, so faults on the first two cause no election.
     const replicas = new Replicas({ seed: 14, nodes: NAMES.length, priorities: [0, 0, 1], isObserved: false });
     for (const node of replicas.nodes) replicas.start(node);
     context.after(() => {
@@ -31,7 +31,7 @@ export class Replicas extends SimCluster {
     return this.scheduler.advance(ms);
   }
 
-  /** Resolves after this time, if somebody else lets it pass. */
+  /** Resolves after `ms` of virtual time, without advancing the clock itself. */
   sleep(ms: number): Promise<void> {
     return new Promise((resolve) => void this.scheduler.after(ms, resolve));
   }
@@ -46,7 +46,7 @@ export class Replicas extends SimCluster {
     return promise;
   }
 
-  /** Drops all that is sent to or by these members, without a notice to anybody. */
+  /** Silently drops all traffic to and from these members. */
   isolate(...names: readonly string[]): void {
     this.network.partition(NAMES, [NAMES.filter((name) => !names.includes(name))]);
   }

@@ -1,4 +1,4 @@
-/** The changes of users and roles. Each is the value of one command, as JSON. */
+/** Changes to users and roles. Each is encoded as the JSON value of one command. */
 import { bytesOfMapKey } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../limits.ts";
@@ -25,12 +25,12 @@ export type AccountChange =
   | { readonly kind: "setLimits"; readonly of: LimitSubject; readonly values: LimitValues }
   /** Revokes one token. `revision` is the one at which it was issued. */
   | { readonly kind: "logOut"; readonly user: string; readonly token: string; readonly revision: number }
-  /** Tells all members of a simple token of the command's caller. It changes no account. */
+  /** Announces the caller's simple token to all members. Does not change the auth store. */
   | { readonly kind: "logIn"; readonly digest: string };
 
 const DIGEST_LENGTH_MAX = 128;
 
-/** Tells whether the text has the form of a bcrypt hash that can be checked. */
+/** Returns whether the value is a well-formed, verifiable bcrypt hash. */
 export function isPasswordHash(hash: unknown): hash is string {
   return typeof hash === "string" && /^\$2[aby]\$(?:0[4-9]|[12]\d|3[01])\$[./A-Za-z\d]{53}$/.test(hash);
 }
@@ -44,7 +44,7 @@ export function packAccountChange(change: AccountChange): Uint8Array {
   return bytesOfMapKey(asciiJson(change));
 }
 
-/** Returns undefined if the bytes are no change. Fields that the change does not have are dropped. */
+/** Returns undefined if the bytes are not a valid change. Unknown fields are dropped. */
 export function readAccountChange(bytes: Uint8Array): AccountChange | undefined {
   const { kind, user, role, hash, roles, grant, grants, key, end, digest, of, values, secret, token, revision } = parsedFields(
     parseAsciiJson(bytes),

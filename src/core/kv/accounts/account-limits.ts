@@ -1,6 +1,7 @@
 /**
- * The limits of users and prefixes. They are a part of the accounts. The machine judges keys and
- * bytes (state/limit-tallies.ts), and each member watches and operations (client/auth/throttle.ts).
+ * Per-user and per-prefix limits, stored in the auth store. The state machine enforces key and byte
+ * quotas (state/limit-tallies.ts), and each member enforces watch and rate limits
+ * (client/auth/throttle.ts).
  */
 import { bytesOfMapKey, prefixEnd, type KeyInterval } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
@@ -20,27 +21,27 @@ export const LIMIT_NAMES: readonly ["bytesMax", "keysMax", "watchesMax", "operat
   ...USER_LIMIT_NAMES,
 ];
 
-/** Holds the value of each limit. A name that is left out has no limit. */
+/** The value of each limit. An omitted name means unlimited. */
 export type LimitValues = { readonly [Name in (typeof LIMIT_NAMES)[number]]?: number | undefined };
 
-/** The limits of one user or prefix. A change makes a new object. */
+/** The limits of one user or prefix. Immutable: a change creates a new object. */
 export interface AccountLimit {
   readonly of: LimitSubject;
   readonly values: LimitValues;
-  /** No other limit has this number, which is below LIMITED_MAX. Threads count its use there. */
+  /** A unique slot below LIMITED_MAX, in which threads count this limit's usage. */
   readonly slot: number;
-  /** The revision of the accounts that has set these values. */
+  /** The auth revision that set these values. */
   readonly since: number;
 }
 
-/** Returns undefined if the value names no user and no prefix. */
+/** Returns undefined unless the value names a user or a prefix. */
 export function readSubject(value: unknown): LimitSubject | undefined {
   const { user, prefix } = parsedFields(value);
   if (prefix === undefined) return isAccountName(user) ? { user } : undefined;
   return isBound(prefix) && prefix.length > 0 && prefix.length <= LIMITED_PREFIX_BYTES_MAX ? { prefix } : undefined;
 }
 
-/** Returns undefined if a value is wrong. Other fields are dropped. */
+/** Returns undefined if any value is invalid. Unknown fields are dropped. */
 export function readLimitValues(value: unknown): LimitValues | undefined {
   const fields = parsedFields(value);
   const given = LIMIT_NAMES.filter((name) => fields[name] !== undefined);
@@ -54,7 +55,7 @@ export function intervalOfPrefix(prefix: string): KeyInterval {
 }
 
 export class AccountLimits {
-  /** Rises with each change. */
+  /** Incremented on every change. */
   changes = 0;
   readonly #limits = new Map<string, AccountLimit>();
   readonly #slots = new Set<number>();
@@ -71,7 +72,7 @@ export class AccountLimits {
     return this.#limits.values();
   }
 
-  /** Replaces the limits of a user or a prefix. Without any value, it removes them. */
+  /** Replaces the limits of a user or prefix, or removes them if no value is set. */
   set(of: LimitSubject, values: LimitValues, since: number): RefusalCode | undefined {
     if (LIMIT_NAMES.every((name) => values[name] === undefined)) {
       this.remove(of);
@@ -98,12 +99,12 @@ export class AccountLimits {
     this.changes++;
   }
 
-  /** Returns each limit as a text of JSON. */
+  /** Serializes each limit as a JSON string. */
   copy(): string[] {
     return Array.from(this.all(), (limit) => asciiJson(limit));
   }
 
-  /** Takes one parsed text of copy(). Returns false if no accounts could hold it. */
+  /** Restores one parsed string from copy(). Returns false if it is invalid. */
   restore(parsed: unknown): boolean {
     const fields = parsedFields(parsed);
     const { slot, since } = fields;

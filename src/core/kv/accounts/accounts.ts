@@ -1,6 +1,6 @@
 /**
- * The users and roles of a cluster, with etcd's rules for changing them. They are a part of the
- * replicated state. Threads that judge calls have a copy, to which they apply the same changes.
+ * The auth store: a cluster's users and roles, with etcd's rules for changing them. It is part of
+ * the replicated state. Threads that authorize calls keep a copy and apply the same changes to it.
  * judge.ts decides what a caller may do.
  */
 import { isCount } from "../../count.ts";
@@ -14,32 +14,32 @@ import { compareGrants, isGrant, type Grant } from "./grants.ts";
 import { KeyCover } from "./key-cover.ts";
 import { Speck } from "./speck.ts";
 
-/** The name of the first administrator, and of the role that makes one. The role need not exist. */
+/** The name of the first administrator and of the administrator role. The role need not exist. */
 export const ROOT = "root";
 
-/** A user. A change makes a new object. */
+/** A user. Immutable: a change creates a new object. */
 export interface UserAccount {
   readonly name: string;
-  /** A hash of bcrypt. It is undefined for a user without a password. */
+  /** A bcrypt hash, or undefined if the user has no password. */
   readonly passwordHash: string | undefined;
   /** Tokens of an earlier revision of the accounts are invalid. Adding the user and changing its password set it. */
   readonly since: number;
   /** The ids of revoked tokens, each with the revision at which it was issued. The oldest revocation is first. */
   readonly revoked: ReadonlyMap<string, number>;
-  /** The names are sorted. */
+  /** Sorted by name. */
   readonly roles: readonly string[];
-  /** The user as it stands in a snapshot. */
+  /** The serialized form used in snapshots. */
   readonly text: string;
 }
 
 const NONE_REVOKED: ReadonlyMap<string, number> = new Map();
 
-/** A role. A change makes a new object. */
+/** A role. Immutable: a change creates a new object. */
 export class RoleAccount {
   readonly name: string;
   readonly read: KeyCover;
   readonly write: KeyCover;
-  /** The role as it stands in a snapshot. */
+  /** The serialized form used in snapshots. */
   readonly text: string;
 
   /** The grants must be sorted. */
@@ -50,7 +50,7 @@ export class RoleAccount {
     this.text = asciiJson({ role: name, grants });
   }
 
-  /** They are sorted by their keys. Each use parses them, because they would double the memory. */
+  /** Sorted by key. Parsed on every access, because retaining them would double memory use. */
   get grants(): readonly Grant[] {
     return (JSON.parse(this.text) as { readonly grants: readonly Grant[] }).grants;
   }
@@ -58,20 +58,20 @@ export class RoleAccount {
 
 export class Accounts {
   isEnabled = false;
-  /** etcd's authRevision. Each change adds 1, but enabling does not. */
+  /** etcd's authRevision. Incremented by every change except enabling auth. */
   revision = 1;
-  /** The revision at which auth was last disabled. Earlier tokens are bad. */
+  /** The revision at which auth was last disabled. Earlier tokens are invalid. */
   tokensFrom = 1;
   /** Encrypts the ids of the leases that puts create, so that users cannot predict them. Enabling auth sets it. */
   leaseCipher: Speck | undefined = undefined;
   #secret: string | undefined = undefined;
-  /** Only apply() and restore() may change them. */
+  /** Only apply() and restore() may modify these. */
   readonly limits: AccountLimits = new AccountLimits();
   readonly #users = new Map<string, UserAccount>();
   readonly #roles = new Map<string, RoleAccount>();
   #bytes = 0;
 
-  /** Rises with every change, with enabling too. */
+  /** Increases with every change, including enabling auth. */
   get version(): number {
     return 2 * this.revision + (this.isEnabled ? 1 : 0);
   }
@@ -84,7 +84,7 @@ export class Accounts {
     return this.#roles.get(name);
   }
 
-  /** Returns the users in the order in which they were added. */
+  /** Returns the users in insertion order. */
   users(): IterableIterator<UserAccount> {
     return this.#users.values();
   }
@@ -93,7 +93,7 @@ export class Accounts {
     return this.#roles.values();
   }
 
-  /** Applies a change. Returns why it is refused, and then nothing has changed. */
+  /** Applies a change, or returns why it is rejected, in which case nothing changes. */
   apply(change: AccountChange): RefusalCode | undefined {
     if (change.kind === "logIn") return this.isEnabled ? undefined : "authDisabled";
     if (change.kind === "enable") return this.#enable(change.secret);
@@ -220,7 +220,7 @@ export class Accounts {
     return this.#set(this.#users, USERS_MAX, { name, passwordHash, since, revoked, roles, text });
   }
 
-  /** Sets the grants of a role. If several are for the same keys, the last one counts. */
+  /** Sets a role's grants. If several cover the same range, the last one wins. */
   #setRole(name: string, given: readonly Grant[]): RefusalCode | undefined {
     const grants = given
       .toSorted(compareGrants)
@@ -243,7 +243,7 @@ export class Accounts {
     this.#bytes -= text.length;
   }
 
-  /** Returns everything as texts of JSON. Accounts that were never changed have none. */
+  /** Serializes the store as JSON strings. A store that was never changed yields none. */
   copy(): string[] {
     if (this.revision === 1) return [];
     const texts = [
@@ -255,7 +255,7 @@ export class Accounts {
     return texts;
   }
 
-  /** Takes one parsed text of copy(). Returns false if no accounts could hold it. */
+  /** Restores one parsed string from copy(). Returns false if it is invalid. */
   restore(parsed: unknown): boolean {
     const {
       user,
@@ -284,7 +284,7 @@ export class Accounts {
         roles,
       });
     }
-    // Accounts at revision 1 have no texts, so they would be missing in the next snapshot.
+    // A store at revision 1 serializes to nothing, so it would be missing from the next snapshot.
     if (!isCount(revision) || revision < 2 || typeof isEnabled !== "boolean" || !isCount(tokensFrom) || tokensFrom < 1)
       return false;
     if (secret !== undefined && !isSecret(secret)) return false;
@@ -298,7 +298,7 @@ function isRevocation(item: unknown): item is readonly [token: string, revision:
   return Array.isArray(item) && item.length === 2 && isTokenId(item[0]) && isCount(item[1]);
 }
 
-/** Tells whether the change would leave the cluster without its first administrator. */
+/** Returns whether the change would remove the root user or its root role. */
 function takesRootAway(change: AccountChange): boolean {
   if (change.kind === "deleteUser") return change.user === ROOT;
   if (change.kind === "deleteRole") return change.role === ROOT;

@@ -1,7 +1,6 @@
 /**
- * Writes values as JSON that has only ASCII characters, and reads them back. Users, roles and
- * callers are rare or small, so they need no packed format of their own. With ASCII, each character
- * is one byte, and the core needs no text encoder.
+ * Encodes and decodes ASCII-only JSON. Users, roles and callers are rare or small, so they need no
+ * packed format. With ASCII, each character is one byte and the core needs no text encoder.
  */
 import { mapKey } from "../../bytes.ts";
 
@@ -9,7 +8,7 @@ export function asciiJson(value: unknown): string {
   return JSON.stringify(value).replaceAll(/[\u0080-\uFFFF]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
 }
 
-/** Returns undefined if the text is no JSON. */
+/** Returns undefined if the input is not valid JSON. */
 export function parseAsciiJson(text: string | Uint8Array): unknown {
   try {
     return JSON.parse(typeof text === "string" ? text : mapKey(text));
@@ -18,7 +17,7 @@ export function parseAsciiJson(text: string | Uint8Array): unknown {
   }
 }
 
-/** Returns the fields of an object. Anything else has none. */
+/** Returns an object's fields, or an empty record for any other value. */
 export function parsedFields(value: unknown): Readonly<Record<string, unknown>> {
   return typeof value === "object" && value !== null ? (value as Record<string, unknown>) : {};
 }

@@ -1,44 +1,44 @@
 /**
- * Remembers which user has written each revision. The revisions are divided into pages, and only
- * pages in which a user has written exist. So a cluster without users pays nothing. When the pages
- * take too much memory, the oldest is forgotten, on all members alike.
+ * Records which user wrote each revision. Revisions are grouped into pages, and a page is allocated
+ * only once a user writes in it, so a cluster without users pays nothing. When the pages exceed
+ * their memory budget, every member deterministically evicts the oldest.
  */
 import { isCount } from "../../count.ts";
 import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
 import { isAccountName } from "./caller.ts";
 
 const PAGE_REVISIONS = 1_024;
-/** With few users, this is enough for the last 500,000 revisions that they have written. */
+/** With few users, this covers the last 500,000 revisions that they wrote. */
 export const AUTHORS_BYTES_MAX: number = 1 << 20;
 const PAGE_BYTES = 2 * PAGE_REVISIONS;
-/** A page's text has two digits of this base for each revision. */
+/** A serialized page has two digits in this base per revision. */
 const BASE = 36;
 
 interface Page {
   readonly number: number;
   readonly names: string[];
-  /** For each revision, the place of its author in `names`, counted from 1. 0 means nobody. */
+  /** For each revision, the 1-based position of its author in `names`, or 0 for none. */
   readonly places: Uint16Array;
-  /** The page as it stands in a snapshot. It is undefined after a change. */
+  /** The page's cached snapshot encoding. Cleared on every change. */
   text: string | undefined;
 }
 
 export class Authors {
-  /** The pages, the oldest first. */
+  /** Oldest first. */
   readonly #pages = new Map<number, Page>();
   #last: Page | undefined;
-  /** The places of the names of the last page. */
+  /** Maps each name in the last page to its position. */
   readonly #placeOf = new Map<string, number>();
   #bytes = 0;
 
-  /** Returns "" if the application, an expiry or nobody known has written the revision. */
+  /** Returns "" if the revision was written by the application, a lease expiry or an unknown author. */
   of(revision: number): string {
     const page = this.#pages.get(Math.floor(revision / PAGE_REVISIONS));
     const place = page?.places[revision % PAGE_REVISIONS] ?? 0;
     return place === 0 ? "" : page!.names[place - 1]!;
   }
 
-  /** Revisions must be noted in their order. */
+  /** Revisions must be recorded in ascending order. */
   note(revision: number, user: string): void {
     const number = Math.floor(revision / PAGE_REVISIONS);
     const page = this.#last?.number === number ? this.#last : this.#addPage(number);
@@ -67,16 +67,16 @@ export class Authors {
     this.#bytes -= names.reduce((bytes, name) => bytes + name.length, PAGE_BYTES);
   }
 
-  /** Returns a function for each page, which returns the page as it is now, as JSON. */
+  /** Returns one function per page, which yields the JSON of the page as of this call. */
   copy(): (() => string)[] {
     return Array.from(this.#pages.values(), (page) => {
-      // Only the last page still changes. The texts of the others are made when they are needed.
+      // Only the last page can still change, so the others are serialized lazily.
       const text = page === this.#last ? textOf(page) : undefined;
       return () => text ?? textOf(page);
     });
   }
 
-  /** Takes one parsed text of copy(). Returns false if no state could hold it. */
+  /** Restores one parsed page produced by copy(). Returns false if it is invalid. */
   restore(parsed: unknown): boolean {
     const { page: number, names, places } = parsedFields(parsed);
     if (!isCount(number) || number <= (this.#last?.number ?? -1) || !isListOf(names, PAGE_REVISIONS, isAccountName)) return false;

@@ -1,7 +1,7 @@
 /**
- * A caller says who makes a call. The application that embeds the engine is trusted, and has none.
- * A batch names the callers of its commands, so that every member can judge them when it applies
- * the batch. They stand behind the commands, as runs of commands that have the same caller:
+ * A caller identifies who makes a call. The embedding application is trusted and has no caller. A
+ * batch carries the callers of its commands so that every member can authorize them at apply time.
+ * The callers follow the commands, run-length encoded:
  *
  *   u32 commands | u32 bytes | the caller as JSON, or no bytes for the application
  */
@@ -10,37 +10,37 @@ import { isCount } from "../../count.ts";
 import { NAME_LENGTH_MAX, TOKEN_ID_LENGTH, USER_ROLES_MAX } from "../limits.ts";
 import { asciiJson, isListOf, parseAsciiJson } from "./ascii-json.ts";
 
-/** Describes a caller: its user, and what else counts when it is judged. */
+/** A caller's user name and the other attributes that affect authorization. */
 export interface CallerFacts {
-  /** It is empty if nobody has logged in. */
+  /** Empty if the caller is unauthenticated. */
   readonly user: string;
-  /** For a token: the revision of the accounts at the login. A later password makes the token bad. */
+  /** For a token, the auth revision at authentication. A later password change invalidates the token. */
   readonly revision?: number | undefined;
   /** For a token of this cluster: its id, by which it can be revoked. */
   readonly token?: string | undefined;
-  /** The roles that an outside issuer has given. Then `user` is only a name, and no account. */
+  /** Roles granted by an external issuer. If set, `user` is just a name, not a user in the auth store. */
   readonly roles?: readonly string[] | undefined;
-  /** The role root does not count for this caller. */
+  /** Ignores the root role for this caller. */
   readonly withoutRoot?: boolean | undefined;
-  /** The caller is judged while auth is off, too. So it is with engine.as(). */
+  /** Authorizes the caller even while auth is disabled, as engine.as() requires. */
   readonly isAlwaysJudged?: boolean | undefined;
 }
 
 export interface Caller extends CallerFacts {
-  /** The caller as it stands in a batch. Equal callers have equal texts. */
+  /** The caller's encoding in a batch. Equal callers have equal encodings. */
   readonly text: string;
-  /** Where the call comes from, if there is an audit log. It does not go into the batch. */
+  /** The call's source address, if audit logging is enabled. Not included in the batch. */
   readonly address?: string;
 }
 
 const WITHOUT_ROOT = 1;
 const ALWAYS_JUDGED = 2;
 const RUN_HEADER_BYTES = 8;
-/** So many callers stay unpacked. Then all are forgotten. */
+/** Maximum number of cached decoded callers. The cache is cleared when it is full. */
 const KNOWN_CALLERS_MAX = 4_096;
 
 /**
- * Makes a caller. Members refuse its writes if a name is longer than NAME_LENGTH_MAX, or if it has
+ * Creates a caller. Members reject its writes if a name is longer than NAME_LENGTH_MAX or it has
  * more than USER_ROLES_MAX roles.
  */
 export function createCaller({ user, revision, token, roles, withoutRoot = false, isAlwaysJudged = false }: CallerFacts): Caller {
@@ -50,11 +50,11 @@ export function createCaller({ user, revision, token, roles, withoutRoot = false
   return { user, revision, token, roles, withoutRoot, isAlwaysJudged, text };
 }
 
-/** A client of the server that has not logged in. */
+/** An unauthenticated client of the server. */
 export const ANONYMOUS: Caller = createCaller({ user: "" });
-/** A client whose token is not valid. No revision of the accounts is as low as 0. */
+/** A client with an invalid token. Every real auth revision is greater than 0. */
 export const BAD_TOKEN: Caller = createCaller({ user: "", revision: 0 });
-/** This stands in for bytes that are no caller. It may do nothing, whether auth is on or off. */
+/** Stands in for a caller that cannot be decoded. It is denied everything, even with auth disabled. */
 const UNREADABLE: Caller = createCaller({ user: "", revision: 0, isAlwaysJudged: true });
 
 export function isAccountName(name: unknown): name is string {
@@ -65,17 +65,21 @@ export function isTokenId(id: unknown): id is string {
   return typeof id === "string" && id.length === TOKEN_ID_LENGTH;
 }
 
-/** Returns the name of the caller's account. The application and the users of outside issuers have none. */
+/**
+ * Returns the caller's user name in the auth store, or undefined for the application and for users
+ * of external issuers.
+ */
 export function accountOf(caller: Caller | undefined): string | undefined {
   return caller === undefined || caller.user === "" || caller.roles !== undefined ? undefined : caller.user;
 }
 
-/** No caller is this owner. The sessions of a deleted user get it. */
+/** An owner that matches no caller, assigned to the sessions of a deleted user. */
 export const NO_OWNER = "-";
 
 /**
- * Returns the caller as the owner of a session. An outside issuer or a certificate may give a name
- * that an account has too, but with other rights. So a letter before the name tells them apart.
+ * Returns the caller's identity as a session owner. A name from an external issuer or a certificate
+ * can collide with a user in the auth store who has different permissions, so a one-letter prefix
+ * distinguishes them.
  */
 export function sessionOwnerOf(caller: CallerFacts | undefined): string {
   if (caller?.roles !== undefined) return `o${caller.user}`;
@@ -116,15 +120,15 @@ export class CallerRuns {
   }
 
   /**
-   * Says that `caller` has made the commands from `from` up to `end`, counted from 0. Commands that
-   * were left out before them are the application's.
+   * Attributes commands `from` (0-based, inclusive) to `end` (exclusive) to `caller`. Any commands
+   * skipped before them belong to the application.
    */
   add(caller: Caller, from: number, end: number): void {
     this.#extend("", from);
     this.#extend(caller.text, end);
   }
 
-  /** Returns the runs of a batch of so many commands. */
+  /** Returns the encoded runs for a batch with the given number of commands. */
   finish(commands: number): Uint8Array {
     this.#extend("", commands);
     return this.#writer.written();
@@ -146,7 +150,7 @@ export class CallerRuns {
   }
 }
 
-/** Reads the callers of one batch after another. The bytes are not trusted. */
+/** Decodes the callers of successive batches. The input is untrusted. */
 export class CallerReader {
   readonly #known = new Map<string, Caller>();
   #runs: Uint8Array | undefined = undefined;
@@ -154,7 +158,7 @@ export class CallerReader {
   #left = 0;
   #caller: Caller | undefined = undefined;
 
-  /** Without runs, all commands are the application's. */
+  /** If `runs` is undefined, all commands belong to the application. */
   open(runs: Uint8Array | undefined): void {
     this.#runs = runs;
     this.#at = 0;

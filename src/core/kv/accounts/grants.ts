@@ -1,19 +1,19 @@
 /**
- * The permissions of one role. Their keys are strings with one character for each byte (mapKey), so
- * that they can stand in JSON.
+ * The permissions of one role. Keys are stored as strings with one character per byte (mapKey) so
+ * that they can be serialized as JSON.
  */
 import { bytesOfMapKey, mapKey, type KeyInterval } from "../../bytes.ts";
 import { KEY_BYTES_MAX } from "../limits.ts";
 
 export type Access = "read" | "write" | "readwrite";
 
-/** A permission, in etcd's form. An empty `end` means one key, and "\0" means up to the last key. */
+/** A permission in etcd's format. An empty `end` means a single key, and "\0" means no upper bound. */
 export type Grant = readonly [access: Access, key: string, end: string];
 
-/** The keys from `start` to before `end`, as boundsOf() writes them. */
+/** The key range [`start`, `end`), as encoded by boundsOf(). */
 export type Span = readonly [start: string, end: string];
 
-/** This sorts behind every key, because no byte is as high. */
+/** Sorts after every key, because it is greater than any byte. */
 export const BEHIND_ALL = "\u0100";
 
 export function isGrant(value: unknown): value is Grant {
@@ -27,13 +27,13 @@ export function isBound(value: unknown): value is string {
   return typeof value === "string" && value.length <= KEY_BYTES_MAX + 1 && !/[\u0100-\uFFFF]/.test(value);
 }
 
-/** Sorts by the key, and then by the end. Grants of the same keys are equal. */
+/** Orders by key, then by range end. Grants on the same range compare equal. */
 export function compareGrants([, key, end]: Grant, [, otherKey, otherEnd]: Grant): number {
   if (key !== otherKey) return key < otherKey ? -1 : 1;
   return end === otherEnd ? 0 : end < otherEnd ? -1 : 1;
 }
 
-/** Returns the bounds of an interval as strings. No key is empty, so "\0" is the first. */
+/** Returns the bounds of an interval as strings. Keys cannot be empty, so "\0" is the smallest. */
 export function boundsOf({ start, end }: KeyInterval): Span {
   return [start.length === 0 ? "\0" : mapKey(start), end === undefined ? BEHIND_ALL : mapKey(end)];
 }
@@ -42,7 +42,7 @@ export function intervalOfSpan([start, end]: Span): KeyInterval {
   return { start: bytesOfMapKey(start), end: end === BEHIND_ALL ? undefined : bytesOfMapKey(end) };
 }
 
-/** Returns the same keys as sorted spans, of which none is empty and none touches another. */
+/** Merges spans into a sorted list of non-empty spans that neither overlap nor touch. */
 export function joinSpans(spans: readonly Span[]): Span[] {
   const joined: [string, string][] = [];
   for (const [start, end] of spans.toSorted(([one], [other]) => (one === other ? 0 : one < other ? -1 : 1))) {

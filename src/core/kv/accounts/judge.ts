@@ -1,23 +1,23 @@
 /**
- * Decides whether a caller may do what it asks for. Every way in ends here: a request is first
- * translated into what it needs, and judge() compares that with the accounts.
+ * The authorizer, shared by every entry point. A request is first translated into its required
+ * permissions, which judge() then checks against the auth store.
  */
 import { compareBytes, type KeyInterval } from "../../bytes.ts";
 import type { RefusalCode } from "../refusals.ts";
 import { ROOT, type Accounts } from "./accounts.ts";
 import type { Caller } from "./caller.ts";
 
-/** One thing that a request needs. A request that needs nothing is open without a login. */
+/** A permission that a request requires. A request that requires none needs no authentication. */
 export type Need =
   | { readonly kind: "read" | "write"; readonly where: Uint8Array | KeyInterval }
-  /** Any user has this, even without a role. */
+  /** Satisfied by any user, even one without roles. */
   | { readonly kind: "user" }
   | { readonly kind: "admin" }
   /** The caller must be this user, or have this role. */
   | { readonly kind: "self" | "role"; readonly name: string }
   /**
-   * The caller must have the right to write every key of the lease. Only the machine knows those
-   * keys, and judges them (machine/command-judging.ts). Here any user passes.
+   * Requires write permission on every key attached to the lease. Only the state machine knows
+   * those keys, so it checks them (machine/command-judging.ts). Here any user passes.
    */
   | { readonly kind: "lease"; readonly id: string };
 
@@ -25,10 +25,10 @@ export const NEEDS_NOTHING: readonly Need[] = [];
 export const NEEDS_USER: readonly Need[] = [{ kind: "user" }];
 export const NEEDS_ADMIN: readonly Need[] = [{ kind: "admin" }];
 
-/** Why a caller is refused. */
+/** The reason that a caller is denied. */
 export type Denial = { readonly code: "noUser" | "badToken" } | { readonly code: "denied"; readonly need: Need };
 
-/** Returns the code under which a command with this denial is refused. */
+/** Maps a denial to the command's rejection code. */
 export function refusalOfDenial(denial: Denial): RefusalCode {
   if (denial.code !== "denied") return denial.code;
   const { kind } = denial.need;
@@ -37,16 +37,16 @@ export function refusalOfDenial(denial: Denial): RefusalCode {
 
 const NO_USER: Denial = { code: "noUser" };
 const TOKEN_IS_BAD: Denial = { code: "badToken" };
-/** No key is empty, so this is the first one. */
+/** The smallest key, since keys cannot be empty. */
 const FIRST_KEY = Uint8Array.of(0);
 const NO_ROLES: readonly string[] = [];
 
-/** Tells whether judge() could refuse this caller anything. */
+/** Returns whether this caller is subject to authorization by judge(). */
 export function isJudged(accounts: Accounts, caller: Caller): boolean {
   return accounts.isEnabled || caller.isAlwaysJudged === true;
 }
 
-/** Returns undefined if the caller has all that is needed. */
+/** Returns undefined if the caller has all the required permissions. */
 export function judge(accounts: Accounts, caller: Caller, needs: readonly Need[]): Denial | undefined {
   if (!isJudged(accounts, caller)) return undefined;
   const { user: name, revision } = caller;
@@ -58,7 +58,7 @@ export function judge(accounts: Accounts, caller: Caller, needs: readonly Need[]
   let roles = caller.roles ?? user?.roles ?? NO_ROLES;
   if (roles.includes(ROOT)) {
     if (caller.withoutRoot !== true) return undefined;
-    // A role of that name may exist, and have permissions.
+    // A role named root may exist and have permissions of its own.
     roles = roles.filter((role) => role !== ROOT);
   }
   for (const need of needs) {
@@ -95,15 +95,15 @@ function coversKey(accounts: Accounts, roles: readonly string[], access: "read" 
 }
 
 /**
- * Permissions that touch are joined, over all roles: [a, b) and [b, c) allow [a, c). An empty
- * interval is denied, as in etcd.
+ * Adjacent permissions are merged across all roles: [a, b) and [b, c) together allow [a, c). An
+ * empty interval is denied, as in etcd.
  */
 function coversInterval(accounts: Accounts, roles: readonly string[], access: "read" | "write", interval: KeyInterval): boolean {
   const { end } = interval;
   const isAtEnd = (key: Uint8Array): boolean => end !== undefined && compareBytes(key, end) >= 0;
   let reached = interval.start.length === 0 ? FIRST_KEY : interval.start;
   if (isAtEnd(reached)) return false;
-  // Each round passes the end of at least one permission, so their number bounds the rounds.
+  // Each pass moves past the end of at least one permission, so the loop terminates.
   for (let before; reached !== before;) {
     before = reached;
     for (const name of roles) {

@@ -5,7 +5,7 @@ import { bytesOfMapKey, mapKey } from "../../bytes.ts";
 import { compareGrants, isGrant, type Grant } from "./grants.ts";
 import { KeyCover } from "./key-cover.ts";
 
-test("long keys with a shared prefix and equal heads are covered as their grants say", () => {
+test("long keys with a shared prefix and equal heads are covered according to their grants", () => {
   const tail = fc.array(fc.constantFrom("\0", "\u00FF", "\0\0\0\0", "abcd"), { maxLength: 4 }).map((parts) => parts.join(""));
   const key = fc.tuple(fc.constantFrom("pre", "pre", "pre", "pre", "pre", "pr", "q"), tail).map((parts) => parts.join(""));
   const grant = fc.tuple(fc.constant("read"), key, fc.oneof(key, key, fc.constantFrom("", "", "\0")));
@@ -18,7 +18,7 @@ test("long keys with a shared prefix and equal heads are covered as their grants
       const cover = new KeyCover(grants, "read");
       const isCovered = (one: string): boolean =>
         grants.some(([, from, end]) => (end === "" ? one === from : one >= from && (end === "\0" || one < end)));
-      // A gap can begin only at one of these keys.
+      // A gap can start only at one of these keys.
       const edges = grants.flatMap(([, from, end]) => [from, `${from}\0`, end]);
       for (const one of [...keys, ...edges]) {
         assert.equal(cover.has(bytesOfMapKey(one)), isCovered(one));

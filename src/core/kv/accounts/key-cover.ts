@@ -1,14 +1,17 @@
 /**
- * The keys that some grants allow to read, or to write, as the sorted bounds of intervals. A key is
- * covered if an odd number of bounds lies at or below it. An interval without an end has one bound.
+ * The set of keys that a list of grants makes readable or writable, stored as sorted interval
+ * bounds. A key is covered if an odd number of bounds are less than or equal to it. An open-ended
+ * interval has a single bound.
  *
- * With many roles, a decision mostly waits for memory. So all bounds lie in one buffer, and a search
- * reads little of it: the prefix that all bounds share, and then four bytes of each bound that it
- * meets. It reads the whole tail, which is all that follows the prefix, only if those are equal.
+ * With many roles, authorization time is dominated by memory latency. All bounds therefore share
+ * one buffer, and a search touches little of it: the common prefix of the bounds, then four bytes
+ * of each bound that it visits. The full tail (everything after the prefix) is read only if those
+ * four bytes match.
  *
- * Most roles of a user do not cover a given key, and need no search to say so. All keys of an interval
- * begin as both of its bounds do. That beginning, cut to the shortest one, is the interval's stem, and
- * a filter has a bit for the hash of each stem. One wide interval makes the stems short and useless.
+ * Most of a user's roles do not cover a given key, and a filter rules them out without a search.
+ * Every key in an interval starts with the common prefix of its two bounds. That prefix, truncated
+ * to the shortest one among the intervals, is the interval's stem, and the filter sets one bit for
+ * the hash of each stem. A single wide interval makes the stems too short to be useful.
  *
  *   prefix | filter | u32 head of each tail | u32 start of each tail, and one end | tails
  */
@@ -56,7 +59,7 @@ export class KeyCover {
     return Array.from({ length: this.size }, (_, at) => [this.#text(2 * at), this.#text(2 * at + 1)]);
   }
 
-  /** Returns the span around all covered keys. There must be some. */
+  /** Returns the smallest span that contains all covered keys. The cover must not be empty. */
   hull(): Span {
     return [this.#text(0), this.#text(2 * this.size - 1)];
   }
@@ -66,8 +69,8 @@ export class KeyCover {
   }
 
   /**
-   * Returns how far the keys from `start` on are covered without a gap. That is `start` itself if it
-   * is not covered, and undefined if all later keys are.
+   * Returns the end of the contiguous covered range that begins at `start`: `start` itself if it is
+   * not covered, or undefined if the range is open-ended.
    */
   reach(start: Uint8Array): Uint8Array | undefined {
     const rank = this.#rank(start);
@@ -89,7 +92,7 @@ export class KeyCover {
     return bound;
   }
 
-  /** The filter has one byte for each bound. */
+  /** The filter takes one byte per bound. */
   #headAt(place: number): number {
     return this.#prefixBytes + this.#count + place * WORD_BYTES;
   }
@@ -98,7 +101,7 @@ export class KeyCover {
     return this.#headAt(this.#count + place);
   }
 
-  /** Hashes the part of a stem that follows the prefix (FNV-1a). That part begins at `from`. */
+  /** Hashes (FNV-1a) the part of a stem after the common prefix, which starts at `from`. */
   #bitOfStem(bytes: Uint8Array, from: number): number {
     let hash = 0;
     for (let at = from, end = from + this.#stemBytes - this.#prefixBytes; at < end; at++)
@@ -106,7 +109,7 @@ export class KeyCover {
     return (hash >>> 2) % (8 * this.#count);
   }
 
-  /** Returns the number of bounds at or below the key. For a key that is not covered, it may return 0. */
+  /** Returns the number of bounds at or below the key. May return 0 for a key that is not covered. */
   #rank(key: Uint8Array): number {
     const view = this.#view;
     const shared = this.#prefixBytes;
@@ -128,7 +131,7 @@ export class KeyCover {
     return low;
   }
 
-  /** Compares a key that has the prefix with one bound. */
+  /** Returns whether the key sorts before a bound. The key must start with the common prefix. */
   #isBelow(key: Uint8Array, place: number): boolean {
     const view = this.#view;
     const end = view.getUint32(this.#offsetAt(place + 1));
@@ -146,14 +149,14 @@ function sharedLength(one: string, other: string): number {
   return length;
 }
 
-/** Returns the first four bytes as a number that sorts as they do. Missing bytes count as 0. */
+/** Returns the first four bytes, zero-padded, as a number with the same sort order. */
 function headOf(bytes: Uint8Array, from: number, end: number): number {
   let head = 0;
   for (let at = from; at < from + WORD_BYTES; at++) head = (head << 8) | (at < end ? bytes[at]! : 0);
   return head >>> 0;
 }
 
-/** Returns the start and the end of each interval, in order. Intervals that touch are joined. */
+/** Returns the start and end of each interval in order, merging adjacent intervals. */
 function joinedBounds(grants: readonly Grant[], wanted: "read" | "write"): readonly string[] {
   const bounds: string[] = [];
   for (const [access, key, rangeEnd] of grants) {

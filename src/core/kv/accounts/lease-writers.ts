@@ -1,34 +1,34 @@
 /**
- * Remembers for leases with many keys who was last found to have the right to write all of them, and
- * which key was last denied. Without it, 10,000 puts with one lease would judge 50,000,000 keys, and
- * each denied renewal would judge all keys of its lease again. It is no part of
- * the replicated state: it saves work, and never changes a decision.
+ * An authorization cache for leases with many keys. It holds the last caller found to have write
+ * permission on all of a lease's keys, and the key that last caused a denial. Without it, 10,000
+ * puts on one lease would take 50,000,000 key checks, and every denied renewal would recheck all
+ * keys of its lease. The cache is not replicated state and never changes a decision.
  */
 import type { Accounts } from "./accounts.ts";
 import type { Caller } from "./caller.ts";
 import { judge } from "./judge.ts";
 
-/** Fewer keys are judged each time. */
+/** Leases with fewer keys are not cached. */
 const KEYS_MIN = 8;
 const REMEMBERED_MAX = 4_096;
-/** A key may have 32 KiB, so fewer of these are remembered. */
+/** Lower than REMEMBERED_MAX because a key can be as large as 32 KiB. */
 const DENIED_KEYS_MAX = 256;
 
 export class LeaseWriters {
   readonly #accounts: Accounts;
   readonly #writers = new Map<string, Caller>();
   readonly #deniedKeys = new Map<string, Uint8Array>();
-  /** The version of the accounts by which the writers were judged. */
+  /** The auth store version against which the cached writers were authorized. */
   #version = 0;
 
   constructor(accounts: Accounts) {
     this.#accounts = accounts;
   }
 
-  /** The caller's token must be good. */
+  /** The caller's token must be valid. */
   has(lease: string, caller: Caller): boolean {
     const writer = this.#version === this.#accounts.version ? this.#writers.get(lease) : undefined;
-    // Two tokens of one account have the same rights, and two clients may share a lease.
+    // Two clients may share a lease, and two tokens of one user have the same permissions.
     const isAccount = writer?.user === caller.user && writer.roles === undefined && caller.roles === undefined;
     return (isAccount && writer.withoutRoot === caller.withoutRoot) || writer?.text === caller.text;
   }
@@ -40,7 +40,7 @@ export class LeaseWriters {
     this.#writers.set(lease, caller);
   }
 
-  /** Returns the key for which the lease was last denied. It may have left the lease since. */
+  /** Returns the key that last caused a denial for the lease. It may have been detached since. */
   deniedKey(lease: string): Uint8Array | undefined {
     return this.#deniedKeys.get(lease);
   }
@@ -51,7 +51,7 @@ export class LeaseWriters {
     this.#deniedKeys.set(lease, new Uint8Array(key));
   }
 
-  /** Must be called for each key that a lease gets. */
+  /** Must be called whenever a key is attached to a lease. */
   onKey(lease: string, key: Uint8Array): void {
     const writer = this.#writers.size === 0 ? undefined : this.#writers.get(lease);
     if (writer !== undefined && judge(this.#accounts, writer, [{ kind: "write", where: key }])) this.#writers.delete(lease);

@@ -1,4 +1,4 @@
-/** Says what commands and transactions need of their caller (accounts/judge.ts). */
+/** Derives the permissions that commands and transactions require (accounts/judge.ts). */
 import type { KeyInterval } from "../../bytes.ts";
 import { readAccountChange } from "../accounts/account-change.ts";
 import { NEEDS_ADMIN, NEEDS_NOTHING, NEEDS_USER, type Need } from "../accounts/judge.ts";
@@ -8,7 +8,7 @@ import { readTxn } from "./txn-codec.ts";
 import type { TxnCommand, TxnCommandOp } from "./txn-command.ts";
 import { puts } from "./no-space.ts";
 
-/** Returns the needs of a write. `isRead` says that the caller learns what was there. */
+/** Returns the permissions that a write requires. `isRead` means that it reveals the previous data. */
 export function needsOfWrite(where: Uint8Array | KeyInterval, isRead: boolean, lease?: string): readonly Need[] {
   const needs: Need[] = [{ kind: "write", where }];
   if (isRead) needs.push({ kind: "read", where });
@@ -16,7 +16,7 @@ export function needsOfWrite(where: Uint8Array | KeyInterval, isRead: boolean, l
   return needs;
 }
 
-/** Returns the needs of the command at which the reader stands. They have views of its bytes. */
+/** Returns the permissions that the reader's current command requires. They alias its bytes. */
 export function needsOfCommand(reader: command.CommandReader): readonly Need[] {
   const { op, flags } = reader;
   const wantsPrevious = (flags & command.FLAG_PREV_KV) !== 0;
@@ -59,7 +59,7 @@ export function needsOfCommand(reader: command.CommandReader): readonly Need[] {
   }
 }
 
-/** Returns the needs of the comparisons and of both branches, whether they are taken or not. */
+/** Returns the permissions required by the comparisons and by both branches, taken or not. */
 export function needsOfTxn(txn: TxnCommand, needs: Need[] = []): readonly Need[] {
   for (const { where } of txn.compare) needs.push({ kind: "read", where });
   for (const op of txn.success) addNeeds(op, needs);
@@ -80,13 +80,13 @@ function addNeeds(op: TxnCommandOp, needs: Need[]): unknown {
     case "range":
       return needs.push({ kind: "read", where: op.request.interval });
     case "txn":
-      // Even an empty nested transaction goes through the log, so it needs a user.
+      // Even an empty nested transaction goes through the log, so it requires authentication.
       needs.push(...NEEDS_USER);
       return needsOfTxn(op.txn, needs);
   }
 }
 
-/** Tells whether the command counts for limits of operations. Deletions and renewals never do. */
+/** Returns whether the command counts toward operation limits. Deletions and renewals never do. */
 export function isOperation(reader: command.CommandReader): boolean {
   const { op } = reader;
   if (op !== command.OP_TXN)
@@ -97,7 +97,7 @@ export function isOperation(reader: command.CommandReader): boolean {
   return typeof txn === "string" || !isDeletion(txn);
 }
 
-/** Tells whether a transaction could delete keys, and could put none. */
+/** Returns whether a transaction can delete keys but cannot put any. */
 export function isDeletion(txn: TxnCommand): boolean {
   return deletes(txn) && !puts(txn);
 }

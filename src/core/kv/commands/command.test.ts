@@ -39,7 +39,7 @@ function applyBytes(machine: KvMachine, commands: Uint8Array, count: number): (R
   return refusals;
 }
 
-test("a batch leaves its prefix free and counts its commands", () => {
+test("a batch reserves its prefix and counts its commands", () => {
   const batch = new CommandBatch(1);
   batch.put(a, bytesOf("value"));
   batch.deleteKey(a);
@@ -78,7 +78,7 @@ test("the reader returns the commands that the builder wrote", () => {
   assert.equal(reader.next(), "end");
 });
 
-test("a command that no member would apply is refused while it is built", () => {
+test("the builder rejects a command that no member would apply", () => {
   const nothing = new Uint8Array(0);
   const long = new Uint8Array(KEY_BYTES_MAX + 1);
   assert.equal(
@@ -143,7 +143,7 @@ test("a command that no member would apply is refused while it is built", () => 
   }
 });
 
-test("a command that a builder would refuse is refused when it is applied, and the commands behind it are applied", () => {
+test("a command that the builder would reject is rejected at apply time, and later commands are applied", () => {
   const fields: { readonly at: number; readonly value: number; readonly code: RefusalCode }[] = [
     { at: 4, value: 0, code: "unsupported" },
     { at: 4, value: 9, code: "malformed" },
@@ -167,7 +167,7 @@ test("a command that a builder would refuse is refused when it is applied, and t
   }
 });
 
-test("a batch ends where the length of a command makes no sense, whatever its count says", () => {
+test("a batch ends at the first invalid command length, regardless of its count", () => {
   const batch = new CommandBatch();
   batch.put(a, a);
   const commands = commandsOf(batch).slice();
@@ -176,7 +176,7 @@ test("a batch ends where the length of a command makes no sense, whatever its co
   assert.deepEqual(applyBytes(new KvMachine({ table: createSimpleTable() }), commands, 1), []);
 });
 
-test("a put with an unknown lease is refused with the lease's id, and nothing is written", () => {
+test("a put with an unknown lease is rejected with the lease ID, and nothing is written", () => {
   const batch = new CommandBatch();
   batch.put(a, a, { lease: "abc" });
   const machine = new KvMachine({ table: createSimpleTable() });
@@ -188,7 +188,7 @@ test("a put with an unknown lease is refused with the lease's id, and nothing is
   assert.equal(machine.revision, 1);
 });
 
-test("random bytes are applied without harm and with the same result on all members", () => {
+test("random bytes are applied safely and identically on all members", () => {
   fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 200 }), { maxLength: 8 }), fc.nat(100), (batches, count) => {
       const members = [new KvMachine({ table: createSimpleTable() }), new KvMachine({ table: createSimpleTable() })];
@@ -200,7 +200,7 @@ test("random bytes are applied without harm and with the same result on all memb
   );
 });
 
-test("a valid batch with some bytes changed is applied without harm", () => {
+test("a corrupted batch is applied safely", () => {
   const key = fc.constantFrom(bytesOf("a"), bytesOf("b"), bytesOf("abc"));
   const command = fc.oneof(
     fc.record({ kind: fc.constant("put"), key, ttlMs: fc.option(fc.integer({ min: 1, max: 9 }), { nil: undefined }) }),

@@ -1,18 +1,17 @@
 /**
- * Commands, packed one behind another as the payload of a batch. Each command has its own header
- * and gets its own result. A batch is not atomic.
+ * The encoding of commands, which are concatenated to form the payload of a batch. Each command has
+ * its own header and its own result. A batch is not atomic.
  *
  *   u32 length of the whole command | u8 op | u8 flags | u16 0 or MUST_BE_JUDGED
  *   u32 keyBytes | u32 valueBytes | u32 expectedBytes
  *   [f64 ttlMs] [u32 lease, high word | u32 lease, low word]  each if its flag is set
  *   key | value | expected
  *
- * The `value` of a range deletion is the exclusive end of its interval.
+ * For a range deletion, `value` is the exclusive end of the interval.
  *
- * One function checks commands, both in the caller's thread that builds them and on every member
- * that applies them. So applying can refuse a command, but never meets one that it cannot answer.
- * The limits that it checks are constants: members with different settings would end up with
- * different data.
+ * The same function validates a command in the caller's thread that builds it and on every member
+ * that applies it. Applying can therefore reject a command, but always produces a result. The
+ * limits that it enforces are constants, because members with different settings would diverge.
  */
 import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, NARROW_RESULT_BYTES, REQUEST_BYTES_MAX, isTtl, areSessionBounds } from "../limits.ts";
 import { ACCOUNTS_LEVEL, featureLevelOf } from "../../levels.ts";
@@ -29,32 +28,32 @@ export const OP_PUT = 1;
 export const OP_DELETE_KEY = 2;
 export const OP_DELETE_RANGE = 3;
 export const OP_COMPARE_AND_SWAP = 4;
-/** The `value` is a packed transaction (txn-codec.ts). */
+/** `value` is an encoded transaction (txn-codec.ts). */
 export const OP_TXN = 5;
-/** The `value` is the revision, as f64. */
+/** `value` is the revision, as f64. */
 export const OP_COMPACT = 6;
 export const OP_LEASE_GRANT = 7;
 export const OP_LEASE_RENEW = 8;
 export const OP_LEASE_REVOKE = 9;
-/** The `value` is f64 revisionsMax | f64 bytesMax: the new bounds of history. */
+/** `value` is f64 revisionsMax | f64 bytesMax: the new history limits. */
 export const OP_HISTORY_LIMITS = 10;
-/** Takes the place of a command for which the leader had no room (commands/no-space.ts). */
+/** Replaces a command that the leader rejected for lack of space (commands/no-space.ts). */
 export const OP_NO_SPACE = 11;
 /**
- * Removes history to make room. A leader proposes it when the quota is almost used up. The `value`
- * is a revision, as f64: history up to and including that revision is removed.
+ * Discards history to reclaim space. The leader proposes it when the quota is nearly exhausted.
+ * `value` is the last revision to discard (inclusive), as f64.
  */
 export const OP_FREE_HISTORY = 12;
-/** The `value` is f64 window | f64 lifeMs. */
+/** `value` is f64 window | f64 lifeMs. */
 export const OP_SESSION_OPEN = 13;
-/** The `value` is the session's id, the high word first. */
+/** `value` is the session ID, high word first. */
 export const OP_SESSION_CLOSE = 14;
 /**
- * Adds to a counter (machine/counter.ts). The `value` is the amount, as f64. A time to live or a
- * lease is used only if the command creates the key. It needs feature level 2.
+ * Adds to a counter (machine/counter.ts). `value` is the amount, as f64. A TTL or lease applies
+ * only if the command creates the key. Requires feature level 2.
  */
 export const OP_INCREMENT = 15;
-/** The `value` is a change of users or roles (accounts/account-change.ts). It needs feature level 2. */
+/** `value` is a change to users or roles (accounts/account-change.ts). Requires feature level 2. */
 export const OP_ACCOUNTS = 16;
 
 export const FLAG_PREV_KV = 1;
@@ -64,7 +63,7 @@ export const FLAG_PREV_KV = 1;
 export const FLAG_EXPECTED = 2;
 export const FLAG_TTL = 4;
 export const FLAG_COMMAND_LEASE = 8;
-/** Range deletion: the interval has no end and reaches past the last key. */
+/** Range deletion: the interval has no upper bound. */
 export const FLAG_NO_END = 16;
 /** Put: the key keeps its value, and the command carries none. */
 export const FLAG_IGNORE_VALUE = 32;
@@ -72,15 +71,16 @@ export const FLAG_IGNORE_VALUE = 32;
 export const FLAG_IGNORE_LEASE = 64;
 
 /**
- * Marks the commands of engine.as(). Below feature level 2 members ignore callers, and would apply
- * such a command as the application's. Members of all versions refuse it there for this mark.
+ * Marks commands from engine.as(). Below feature level 2, members ignore callers and would apply
+ * such a command as the trusted application. The mark makes members of every version reject it
+ * instead.
  */
 const MUST_BE_JUDGED = 1;
 
 export const COMMAND_HEADER_BYTES = 20;
-/** The length of the numbers in the value of an OP_NO_SPACE. */
+/** Size of the numeric fields in the value of an OP_NO_SPACE. */
 export const NO_SPACE_BYTES = 24;
-/** The length of the amount of an increment. */
+/** Size of an increment's amount. */
 export const AMOUNT_BYTES = 8;
 
 const KNOWN_FLAGS: readonly number[] = [
@@ -103,8 +103,8 @@ interface Shape {
 }
 
 /**
- * Returns why a command cannot be applied at a feature level, or undefined if it can be, as far as
- * this can be known without the data.
+ * Validates a command at the given feature level, as far as is possible without the data. Returns
+ * the reason for rejecting it, or undefined.
  */
 function checkCommand(shape: Readonly<Shape>, featureLevel: number): RefusalCode | undefined {
   const { op, flags, keyBytes } = shape;
@@ -136,10 +136,7 @@ function checkCommand(shape: Readonly<Shape>, featureLevel: number): RefusalCode
   return undefined;
 }
 
-/**
- * Checks commands that consist of a value alone. The content of a transaction is checked where it
- * is unpacked.
- */
+/** Validates commands that carry only a value. A transaction's body is validated when it is decoded. */
 function checkValueCommand(shape: Readonly<Shape>): RefusalCode | undefined {
   const { op, flags, keyBytes, valueBytes, expectedBytes } = shape;
   if (flags !== 0) return "unsupported";
@@ -156,7 +153,7 @@ function checkSessionCommand({ op, flags, keyBytes, valueBytes, expectedBytes }:
   return valueBytes === (op === OP_SESSION_OPEN ? 16 : 8) ? undefined : "malformed";
 }
 
-/** Checks the commands of leases. Each must have exactly the flags that belong to it. */
+/** Validates lease commands. Each must have exactly the flags defined for its operation. */
 function checkLeaseCommand(shape: Readonly<Shape>): RefusalCode | undefined {
   const { op, flags } = shape;
   const wanted = op === OP_LEASE_GRANT ? FLAG_TTL | FLAG_COMMAND_LEASE : op === OP_LEASE_REVOKE ? FLAG_COMMAND_LEASE : 0;
@@ -173,19 +170,19 @@ export function isWideWrite({ op, flags, keyBytes }: Readonly<Shape>): boolean {
   return (flags & FLAG_PREV_KV) !== 0 && (op === OP_DELETE_RANGE || keyBytes > NARROW_RESULT_BYTES);
 }
 
-/** The options of a put. `ttlMs` and `lease` exclude each other. */
+/** Options for a put. `ttlMs` and `lease` are mutually exclusive. */
 export interface PutCommandOptions {
   readonly ttlMs?: number | undefined;
   readonly lease?: string | undefined;
   readonly prevKv?: boolean | undefined;
   /**
-   * Keeps the value that the key has. The value given must be empty. If the key is not live, the
-   * put is refused with keyNotFound.
+   * Keeps the key's current value. The supplied value must be empty. The put is rejected with
+   * keyNotFound if the key is not live.
    */
   readonly ignoreValue?: boolean | undefined;
   /**
-   * Keeps the lease that the key has. It excludes `ttlMs` and `lease`. If the key is not live, the
-   * put is refused with keyNotFound.
+   * Keeps the key's current lease. Cannot be combined with `ttlMs` or `lease`. The put is rejected
+   * with keyNotFound if the key is not live.
    */
   readonly ignoreLease?: boolean | undefined;
 }
@@ -193,13 +190,13 @@ export interface PutCommandOptions {
 const NOTHING = new Uint8Array(0);
 const NO_VIEW = new DataView(NOTHING.buffer);
 const NO_OPTIONS: PutCommandOptions = {};
-/** These bytes are used again for the amount of each increment. */
+/** Scratch buffer for the amount of an increment. */
 const amountBytes = new Uint8Array(AMOUNT_BYTES);
 const amountView = new DataView(amountBytes.buffer);
 
 /**
- * Packs commands in a caller's thread. A command that could never be applied throws CommandError
- * and is not added.
+ * Encodes commands in the caller's thread. Adding a command that could never be applied throws
+ * CommandError and leaves the batch unchanged.
  */
 export class CommandBatch {
   /** The last command is wide (wide-commands.ts), so no other should follow it. */
@@ -212,7 +209,7 @@ export class CommandBatch {
   #end: number = BATCH_PREFIX_BYTES;
   #commands = 0;
   #callers: CallerRuns | undefined = undefined;
-  /** This object is used again for each command, so that packing allocates little. */
+  /** Reused for every command to avoid allocation. */
   readonly #shape: Shape = {
     op: 0,
     flags: 0,
@@ -225,8 +222,8 @@ export class CommandBatch {
   };
 
   /**
-   * `featureLevel` is that of the cluster. What is newer is not packed. Every cluster has the
-   * default, 1.
+   * `featureLevel` is the cluster's level, and newer commands are rejected. Every cluster supports
+   * the default, 1.
    */
   constructor(capacityBytes = 4_096, requestBytesMax: number = REQUEST_BYTES_MAX, featureLevel = 1) {
     this.#requestBytesMax = Math.min(requestBytesMax, COMMAND_BYTES_MAX);
@@ -236,14 +233,12 @@ export class CommandBatch {
     this.#view = NO_VIEW;
   }
 
-  /**
-   * The number of commands so far. The caller makes sure that it stays at or below COMMANDS_MAX.
-   */
+  /** The number of commands so far. The caller must keep it at or below COMMANDS_MAX. */
   get count(): number {
     return this.#commands;
   }
 
-  /** The bytes of the commands so far and of their callers, without the prefix. */
+  /** The size of the commands and their callers so far, excluding the prefix. */
   get bytes(): number {
     return this.#end - BATCH_PREFIX_BYTES + (this.#callers?.bytes ?? 0);
   }
@@ -258,13 +253,13 @@ export class CommandBatch {
     return this.#buffer.subarray(this.#end - this.#shape.length, this.#end);
   }
 
-  /** Says who has called for the last command. All other commands are the application's. */
+  /** Attributes the last command to `caller`. Commands without a caller belong to the application. */
   calledBy(caller: Caller): void {
     (this.#callers ??= new CallerRuns()).add(caller, this.#commands - 1, this.#commands);
     if (caller.isAlwaysJudged === true) this.#view.setUint16(this.#end - this.#shape.length + 6, MUST_BE_JUDGED, true);
   }
 
-  /** Removes the command that was just added. It must have no caller yet. */
+  /** Removes the last command, which must not have a caller yet. */
   removeLast(): void {
     this.#end -= this.#shape.length;
     this.#commands--;
@@ -295,7 +290,7 @@ export class CommandBatch {
     this.#append(OP_PUT, flags, key, value, NOTHING, options.ttlMs, options.lease);
   }
 
-  /** Adds a range deletion. An interval whose end is not behind its start contains no key. */
+  /** Adds a range deletion. An interval whose end is not after its start is empty. */
   deleteRange(interval: KeyInterval, options: { readonly prevKv?: boolean | undefined } = NO_OPTIONS): void {
     const flags = (options.prevKv === true ? FLAG_PREV_KV : 0) | (interval.end === undefined ? FLAG_NO_END : 0);
     this.#append(OP_DELETE_RANGE, flags, interval.start, interval.end ?? NOTHING, NOTHING, undefined, undefined);
@@ -316,7 +311,7 @@ export class CommandBatch {
     this.#append(OP_COMPARE_AND_SWAP, flags, key, value, expected ?? NOTHING, options.ttlMs, options.lease);
   }
 
-  /** Adds an increment. Members refuse it unless `by` is a safe integer. */
+  /** Adds an increment. Members reject it unless `by` is a safe integer. */
   increment(key: Uint8Array, by: number, options: Pick<PutCommandOptions, "ttlMs" | "lease"> = NO_OPTIONS): void {
     amountView.setFloat64(0, by, true);
     this.#append(OP_INCREMENT, 0, key, amountBytes, NOTHING, options.ttlMs, options.lease);
@@ -332,9 +327,7 @@ export class CommandBatch {
     this.#append(OP_ACCOUNTS, 0, NOTHING, packAccountChange(change), NOTHING, undefined, undefined);
   }
 
-  /**
-   * Adds the removal of history up to and including this revision. Leaders use it to make room.
-   */
+  /** Adds a command that discards history through this revision. Leaders use it to reclaim space. */
   freeHistory(through: number): void {
     this.#append(OP_FREE_HISTORY, 0, NOTHING, packNumbers(through), NOTHING, undefined, undefined);
   }
@@ -344,15 +337,12 @@ export class CommandBatch {
     this.#append(OP_COMPACT, 0, NOTHING, packNumbers(revision), NOTHING, undefined, undefined);
   }
 
-  /** Adds new bounds of history. From then on, history beyond either bound is compacted. */
+  /** Adds a change of the history limits. From then on, history beyond either limit is compacted. */
   limitHistory(limits: { readonly revisionsMax: number; readonly bytesMax: number }): void {
     this.#append(OP_HISTORY_LIMITS, 0, NOTHING, packNumbers(limits.revisionsMax, limits.bytesMax), NOTHING, undefined, undefined);
   }
 
-  /**
-   * Adds the grant of a lease. The caller chooses the id. Whether the id is already in use shows
-   * only when the command is applied.
-   */
+  /** Adds a lease grant. The caller chooses the ID, and a collision is detected only at apply time. */
   grantLease(id: string, ttlMs: number): void {
     this.#append(OP_LEASE_GRANT, 0, NOTHING, NOTHING, NOTHING, ttlMs, id);
   }
@@ -369,8 +359,8 @@ export class CommandBatch {
   }
 
   /**
-   * Adds the opening of a session. `window` is how many writes may be unanswered at once, from 1
-   * to SESSION_WINDOW_MAX. `lifeMs` is how long the session lasts without a write.
+   * Adds a command that opens a session. `window` is the maximum number of writes in flight, from 1
+   * to SESSION_WINDOW_MAX. `lifeMs` is how long the session survives without a write.
    */
   openSession({ window, lifeMs }: { readonly window: number; readonly lifeMs: number }): void {
     if (!areSessionBounds({ window, lifeMs })) throw new CommandError({ code: "malformed", max: 0, lease: undefined });
@@ -386,12 +376,10 @@ export class CommandBatch {
   }
 
   /**
-   * Returns the finished batch and begins a new one. The prefix of the batch is still to be filled
-   * in.
+   * Returns the finished batch and starts a new one. The batch prefix is not filled in yet.
    *
-   * The batch lies at the start of an ArrayBuffer of its own, of which less than half is unused.
-   * This matters because the log keeps this buffer in memory and counts only the length of the
-   * batch.
+   * The batch starts at offset 0 of its own ArrayBuffer and fills more than half of it. This
+   * matters because the log retains the whole buffer but accounts only for the length of the batch.
    */
   finish(): Uint8Array<ArrayBuffer> {
     this.#reserve(0);
@@ -483,7 +471,7 @@ export class CommandBatch {
   }
 }
 
-/** Returns a copy of a finished batch without callers, in which all commands are this caller's. */
+/** Copies a finished batch that has no callers, attributing all of its commands to `caller`. */
 export function withCaller(record: Uint8Array, commands: number, caller: Caller): Uint8Array<ArrayBuffer> {
   const callers = new CallerRuns();
   callers.add(caller, 0, commands);
@@ -502,17 +490,14 @@ function packNumbers(...numbers: readonly number[]): Uint8Array {
   return packed;
 }
 
-/**
- * The part of TxnReader that is needed here. The file of TxnReader imports this one, so this one
- * cannot import it.
- */
+/** The subset of TxnReader used here, declared locally to avoid an import cycle. */
 interface TxnSource {
   read(bytes: Uint8Array, view: DataView, at: number, end: number, featureLevel: number): TxnCommand | RefusalCode;
 }
 
 /**
- * Reads packed commands one by one, on the member that applies them. The same object is used for
- * all commands. Its fields describe the command that was read last.
+ * Decodes commands one at a time on the member that applies them. A single instance is reused, and
+ * its fields describe the most recently read command.
  */
 export class CommandReader implements Shape {
   op = 0;
@@ -529,7 +514,7 @@ export class CommandReader implements Shape {
   #keyAt = 0;
   #featureLevel = 1;
 
-  /** `featureLevel` is that of the entry. What is newer is refused. */
+  /** `featureLevel` is the entry's level. Newer commands are rejected. */
   open(commands: Uint8Array, featureLevel: number): void {
     this.#bytes = commands;
     this.#featureLevel = featureLevel;
@@ -537,7 +522,7 @@ export class CommandReader implements Shape {
     this.#at = 0;
   }
 
-  /** Releases the bytes. */
+  /** Drops the reference to the batch. */
   close(): void {
     this.#bytes = NOTHING;
     this.#view = NO_VIEW;
@@ -545,8 +530,8 @@ export class CommandReader implements Shape {
   }
 
   /**
-   * Reads the next command. Returns undefined if it can be applied, or else the reason why it
-   * cannot. Returns "end" if there are no further bytes or if they do not begin with a command.
+   * Reads the next command. Returns undefined if it is valid, the reason for rejecting it if not,
+   * or "end" if the input is exhausted or does not start with a command.
    */
   next(): RefusalCode | "end" | undefined {
     const view = this.#view;
@@ -589,21 +574,18 @@ export class CommandReader implements Shape {
     return this.#bytes.subarray(at, at + this.valueBytes);
   }
 
-  /**
-   * Returns the transaction in the value, as views of the batch's bytes, or the reason why the
-   * value is not a transaction.
-   */
+  /** Decodes the value as a transaction that aliases the batch's bytes, or returns why it is invalid. */
   txn(reader: TxnSource): TxnCommand | RefusalCode {
     const at = this.#keyAt + this.keyBytes;
     return reader.read(this.#bytes, this.#view, at, at + this.valueBytes, this.#featureLevel);
   }
 
-  /** Returns one of the 32-bit words in the value, counted from 0. */
+  /** Returns the 32-bit word at the given 0-based position in the value. */
   word(place: number): number {
     return this.#view.getUint32(this.#keyAt + place * 4, true);
   }
 
-  /** Returns one of the f64 numbers in the value, counted from 0. */
+  /** Returns the f64 at the given 0-based position in the value. */
   number(place: number): number {
     return this.#view.getFloat64(this.#keyAt + this.keyBytes + place * 8, true);
   }

@@ -1,6 +1,6 @@
 /**
- * Tests for small commands that cause much growth or much work: how much growth is computed for
- * them, which ones are always refused, and that none of them makes a turn long.
+ * Tests small commands that cause large growth or heavy work: their computed cost, which ones are
+ * always rejected, and that none of them stalls an iteration.
  */
 import { batchOf } from "../test/applying.ts";
 import assert from "node:assert/strict";
@@ -24,7 +24,7 @@ function newMachine(): KvMachine {
   });
 }
 
-/** Returns the refusals, undefined for each command that was applied, and the number of slices. */
+/** Returns each command's rejection (undefined if it was applied) and the number of slices. */
 function apply(
   machine: KvMachine,
   { record, count }: { record: Uint8Array; count: number },
@@ -63,7 +63,7 @@ function put(key: string, value: Uint8Array, ignoreValue = false): TxnCommandOp 
 
 const txn = (parts: Partial<TxnCommand>): Uint8Array => packTxn({ compare: [], success: [], failure: [], ...parts });
 
-test("a batch adds no more than the computed cost", () => {
+test("a batch adds no more than its computed cost", () => {
   const machine = newMachine();
   apply(
     machine,
@@ -97,7 +97,7 @@ test("a batch adds no more than the computed cost", () => {
   }
 });
 
-test("a transaction counts with the branch that costs more, and a comparison costs nothing", () => {
+test("a transaction is charged for its costlier branch, and comparisons are free", () => {
   const machine = newMachine();
   const one = batchOf((batch) =>
     batch.txn(txn({ success: [put("a", text("1"))], failure: [put("b", text("1")), put("c", text("1"))] })),
@@ -105,7 +105,7 @@ test("a transaction counts with the branch that costs more, and a comparison cos
   assert.equal(growthCost(one.record, one.count, machine).keys, 2);
 });
 
-test("the puts of one entry can keep only a bounded number of value bytes, however short they are themselves", () => {
+test("the puts in one entry can retain only a bounded number of value bytes, however small they are", () => {
   const machine = newMachine();
   apply(
     machine,

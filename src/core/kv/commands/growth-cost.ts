@@ -1,10 +1,10 @@
 /**
- * Computes an upper bound on how much a batch can add to the data. A leader needs it before it
+ * Computes an upper bound on how much a batch can grow the data. The leader needs this before it
  * proposes the batch.
  *
- * The size of the command alone does not tell. A transaction may put many keys. And a put that
- * keeps its key's value adds that value to history again. The bytes are read in place, without
- * unpacking, and they are not trusted: bytes that make no sense count with their length.
+ * A command's size alone is not enough: a transaction can put many keys, and a put that keeps the
+ * current value adds that value to history again. The input is scanned in place, without decoding,
+ * and is untrusted. Malformed bytes are charged by their length.
  */
 import { BATCH_PREFIX_BYTES } from "../../batch.ts";
 import {
@@ -27,15 +27,15 @@ export interface GrowthCost {
   keys: number;
 }
 
-/** The part of the data that the computation needs. */
+/** The subset of the store that the estimate needs. */
 export interface GrowthBasis {
   /** Returns the length of the key's value, or 0 if the key has none. */
   valueBytes(key: Uint8Array): number;
 }
 
 /**
- * Returns the cost of a batch's record, prefix included. `count` is the number of commands that
- * the sender stated.
+ * Returns the cost of a batch record, including its prefix. `count` is the number of commands that
+ * the sender claims.
  */
 export function growthCost(record: Uint8Array, count: number, data: GrowthBasis): GrowthCost {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
@@ -46,7 +46,7 @@ export function growthCost(record: Uint8Array, count: number, data: GrowthBasis)
     const length = view.getUint32(at, true);
     if (length < COMMAND_HEADER_BYTES || length > record.byteLength - at) break;
     const op = view.getUint8(at + 4);
-    // An increment counts with its own length, because the counter's text is shorter than that.
+    // An increment is charged its own length, which exceeds that of the counter's text.
     if (op === OP_PUT || op === OP_COMPARE_AND_SWAP || op === OP_INCREMENT) {
       cost.keys++;
       const flags = view.getUint8(at + 5);
@@ -68,20 +68,20 @@ interface Packed {
   readonly data: GrowthBasis;
 }
 
-/** Returns how many bytes a time to live and a lease take in front of the key. */
+/** Returns the size of the optional TTL and lease fields that precede the key. */
 function optionBytes(flags: number): number {
   return ((flags & FLAG_TTL) === 0 ? 0 : 8) + ((flags & FLAG_COMMAND_LEASE) === 0 ? 0 : 8);
 }
 
 /**
- * Returns the length of the value that a put keeps. `end` is the end of the put. The key is cut
- * off there if its stated length is too large.
+ * Returns the size of the value that a put keeps. The key is truncated at `end`, the end of the
+ * put, if its declared length overruns it.
  */
 function keptBytes({ record, data }: Packed, key: { readonly at: number; readonly bytes: number }, end: number): number {
   return data.valueBytes(record.subarray(Math.min(key.at, end), Math.min(key.at + key.bytes, end)));
 }
 
-/** Adds the cost of the branch that costs more. */
+/** Adds the cost of the more expensive branch. */
 function addTxn(packed: Packed, at: number, end: number, depth: number, cost: GrowthCost): void {
   const { view } = packed;
   if (end - at < TXN_HEADER_BYTES || depth > TXN_DEPTH_MAX) return;
@@ -99,7 +99,7 @@ function addTxn(packed: Packed, at: number, end: number, depth: number, cost: Gr
   cost.keys += Math.max(success.keys, failure.keys);
 }
 
-/** Adds the cost of the operations of one branch. Returns the position behind them. */
+/** Adds the cost of one branch's operations and returns the offset just past them. */
 function addOps(packed: Packed, from: number, end: number, count: number, depth: number, cost: GrowthCost): number {
   const { view } = packed;
   let at = from;

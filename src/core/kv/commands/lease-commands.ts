@@ -1,9 +1,9 @@
 /**
- * The commands of leases: what they carry, and what is refused without looking at the data.
+ * The payloads of lease commands, and the validation that does not depend on the data.
  *
- * A grant carries an id and a time to live, and a revocation an id. Both use the same fields as a
- * put. A renewal carries many ids as its value, 8 bytes each. So one small command renews all
- * leases that a node keeps alive. machine/lease-changes.ts applies these commands.
+ * A grant carries an ID and a TTL, and a revocation carries an ID, both in the same fields as a
+ * put. A renewal carries a list of 8-byte IDs as its value, so one small command renews every lease
+ * that a node keeps alive. machine/lease-changes.ts applies these commands.
  */
 import { RENEWED_LEASES_MAX } from "../limits.ts";
 import { canonicalLease, leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
@@ -17,21 +17,21 @@ export interface LeaseCommandShape {
   readonly expectedBytes: number;
 }
 
-/** Tells whether the command has no key and no value, as a grant and a revocation must. */
+/** Returns whether the command has no key and no value, as required of grants and revocations. */
 export function isBare({ keyBytes, valueBytes, expectedBytes }: LeaseCommandShape): boolean {
   return keyBytes + valueBytes + expectedBytes === 0;
 }
 
 /**
- * Tells whether the command carries ids and nothing else, as a renewal must. An id of 0 is
- * allowed: no lease has it, so it renews nothing.
+ * Returns whether the command carries only IDs, as required of a renewal. An ID of 0 is allowed,
+ * but matches no lease and renews nothing.
  */
 export function isRenewal({ keyBytes, valueBytes, expectedBytes }: LeaseCommandShape): boolean {
   if (keyBytes > 0 || expectedBytes > 0) return false;
   return valueBytes > 0 && valueBytes % LEASE_ID_BYTES === 0 && valueBytes <= RENEWED_LEASES_MAX * LEASE_ID_BYTES;
 }
 
-/** Packs ids for a renewal. Returns undefined if one of them is not an id. */
+/** Encodes the IDs of a renewal. Returns undefined if any of them is invalid. */
 export function packLeaseIds(ids: readonly string[]): Uint8Array | undefined {
   const bytes = new Uint8Array(ids.length * LEASE_ID_BYTES);
   const view = new DataView(bytes.buffer);
@@ -44,7 +44,7 @@ export function packLeaseIds(ids: readonly string[]): Uint8Array | undefined {
   return bytes;
 }
 
-/** Returns the id at position `at`, counted from 0, or undefined if the id is 0. */
+/** Returns the ID at 0-based position `at`, or undefined if the ID is 0. */
 export function leaseIdAt(ids: Uint8Array, at: number): string | undefined {
   const from = at * LEASE_ID_BYTES;
   return leaseFromWords(word(ids, from), word(ids, from + 4));

@@ -10,7 +10,7 @@ import type { TxnCommand } from "./txn-command.ts";
 const REFUSAL = { of: "quota", used: 5_000_000_001, max: 5_000_000_000 } as const;
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
-test("puts and compare-and-swaps make the data grow; deletions and compaction do not", () => {
+test("puts and compare-and-swaps grow the data, but deletes and compaction do not", () => {
   const puts = batchOf((batch) => {
     batch.put(bytes("a"), bytes("1"));
     batch.compareAndSwap(bytes("a"), undefined, bytes("1"));
@@ -29,7 +29,7 @@ test("puts and compare-and-swaps make the data grow; deletions and compaction do
   assert.equal(growth(both.record, both.count), "some");
 });
 
-test("a transaction grows the data if either branch could put, nested ones included", () => {
+test("a transaction grows the data if any branch, including nested ones, could put", () => {
   const put = {
     kind: "put",
     key: bytes("a"),
@@ -51,7 +51,7 @@ test("a transaction grows the data if either branch could put, nested ones inclu
   assert.equal(of({ compare: [], success: [nested], failure: [remove] }), "all");
 });
 
-test("a command without room keeps its place in the batch: its result is the refusal, and the other commands are applied", () => {
+test("an over-quota command keeps its position in the batch and is rejected, while the others are applied", () => {
   const machine = newMachine();
   const first = batchOf((batch) => {
     batch.put(bytes("a"), bytes("1"));
@@ -78,7 +78,7 @@ test("a command without room keeps its place in the batch: its result is the ref
   assert.equal(machine.table.keys, 0);
 });
 
-test("batches of any bytes and any count are judged and replaced without an exception", () => {
+test("batches with arbitrary bytes and counts are checked and rewritten without throwing", () => {
   const { record, count } = batchOf((batch) => {
     batch.put(bytes("key"), bytes("value"));
     batch.deleteKey(bytes("key"));
@@ -98,7 +98,7 @@ test("batches of any bytes and any count are judged and replaced without an exce
   assert.equal(withoutGrowth(new Uint8Array(BATCH_PREFIX_BYTES), 5, REFUSAL).byteLength, BATCH_PREFIX_BYTES);
 });
 
-test("a stub with an unknown code is refused as malformed", () => {
+test("a stub with an unknown code is rejected as malformed", () => {
   const { record, count } = batchOf((batch) => batch.put(bytes("a"), bytes("1")));
   const stub = withoutGrowth(record, count, REFUSAL);
   const value = stub.subarray(BATCH_PREFIX_BYTES + COMMAND_HEADER_BYTES);
@@ -112,7 +112,7 @@ test("a stub with an unknown code is refused as malformed", () => {
   }
 });
 
-test("the bytes that a quota counts go up with puts and down with compaction, and the ledger tells how far to compact", () => {
+test("quota usage rises with puts and falls with compaction, and the ledger reports how far to compact", () => {
   const machine = newMachine();
   assert.equal(machine.usedBytes, 0);
   assert.equal(machine.revisionFreeing(1), 0);
@@ -122,8 +122,8 @@ test("the bytes that a quota counts go up with puts and down with compaction, an
   assert.equal(machine.usedBytes, record + 16, "the record and its event in history are counted");
   apply(machine, put);
   assert.equal(machine.usedBytes, 2 * (record + 16));
-  // The event of the first put belongs to revision 2. That of the second put, and the record that
-  // it superseded, belong to revision 3.
+  // The first put's event is charged to revision 2. The second put's event and the record that it
+  // superseded are charged to revision 3.
   assert.equal(machine.revisionFreeing(16), 2);
   assert.equal(machine.revisionFreeing(17), 3);
   assert.equal(machine.revisionFreeing(1_000_000), 3);

@@ -1,14 +1,14 @@
 /**
- * Finds the commands that make the data grow, and refuses them if there is no room.
+ * Identifies the commands that grow the data, and rejects them when space runs out.
  *
- * Only the leader decides whether there is room, when it proposes, because members may have
- * different limits. It replaces each command that finds no room by OP_NO_SPACE. Every member
- * applies that without any change to the data. The member that sent the batch answers its caller
- * from it. The other commands keep their positions in the batch.
+ * Members may have different limits, so only the leader decides whether there is space, at proposal
+ * time. It replaces each command that does not fit with OP_NO_SPACE, which every member applies
+ * without changing the data and which the originating member turns into its caller's response. The
+ * other commands keep their positions in the batch.
  *
- * A member does the same with the commands of a remote client that exceed a limit of operations.
+ * A member uses the same mechanism for a remote client's commands that exceed an operation limit.
  *
- *   value of OP_NO_SPACE:  f64 which of CODES, from 1 | f64 used | f64 max | [whose limit, as JSON]
+ *   value of OP_NO_SPACE:  f64 position in CODES, from 1 | f64 used | f64 max | [subject as JSON]
  */
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../batch.ts";
 import {
@@ -28,10 +28,10 @@ import { ByteWriter, bytesOfMapKey } from "../../bytes.ts";
 import { asciiJson, parseAsciiJson } from "../accounts/ascii-json.ts";
 import { readSubject } from "../accounts/account-limits.ts";
 
-/** The resource that is used up: the quota on logical bytes, the number of keys, or the disk. */
+/** The exhausted resource: the quota on logical bytes, the key count, or disk space. */
 export type Shortage = "quota" | "keys" | "disk";
 
-/** The reason why growth is refused. `used` and `max` are in bytes, or for "keys" in keys. */
+/** The reason that growth is rejected. `used` and `max` count bytes, or keys for "keys". */
 export interface SpaceRefusal {
   readonly of: Shortage;
   readonly used: number;
@@ -43,20 +43,20 @@ const CODES: readonly RefusalCode[] = ["quotaFull", "keysFull", "diskFull", "ope
 const STUB_BYTES: number = COMMAND_HEADER_BYTES + NO_SPACE_BYTES;
 
 /**
- * The most that a command can add to the logical bytes besides its own length: the overhead of a
- * record that stays in history, and of an event.
+ * The most logical bytes that a command can add beyond its own length: the overhead of one history
+ * record and one event.
  */
 export const GROWTH_OVERHEAD_BYTES: number = RECORD_OVERHEAD_BYTES + EVENT_BYTES;
 
-/** Returns the shortage that a code names, or undefined if the code is about something else. */
+/** Returns the shortage that a code reports, or undefined for any other code. */
 export function shortageOf(code: RefusalCode): Shortage | undefined {
   const at = CODES.indexOf(code);
   return at < 0 ? undefined : SHORTAGES[at];
 }
 
 /**
- * Tells how many commands of a batch could make the data grow. The commands begin at
- * BATCH_PREFIX_BYTES of the record.
+ * Returns whether none, some or all of a batch's commands can grow the data. The commands start at
+ * offset BATCH_PREFIX_BYTES of the record.
  */
 export function growth(record: Uint8Array, count: number): "none" | "some" | "all" {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
@@ -75,13 +75,13 @@ export function growth(record: Uint8Array, count: number): "none" | "some" | "al
 }
 
 /**
- * Returns the same batch with each growing command replaced by its refusal. The batch's header
- * and its callers stay as they are.
+ * Returns a copy of the batch with each growing command replaced by its rejection. The batch header
+ * and the callers are unchanged.
  */
 export function withoutGrowth(record: Uint8Array, count: number, refusal: SpaceRefusal): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
-  // A stub can be longer than the command that it replaces, so room is reserved for each command.
-  // `count` comes from the sender and is bounded by what the record can hold.
+  // A stub can be larger than the command that it replaces, so reserve one per command. `count`
+  // comes from the sender, so cap it at what the record can hold.
   const most = Math.min(count, Math.floor(record.byteLength / COMMAND_HEADER_BYTES));
   const callers = callersOf(record.subarray(BATCH_PREFIX_BYTES - BATCH_HEADER_BYTES));
   const out = new Uint8Array(record.byteLength + most * STUB_BYTES + (callers?.length ?? 0));
@@ -102,11 +102,14 @@ export function withoutGrowth(record: Uint8Array, count: number, refusal: SpaceR
     from += length;
   }
   if (callers !== undefined) out.set(callers, to);
-  // The record becomes part of the log, so it gets an array of its own size.
+  // The log retains the record, so give it an exactly sized array.
   return out.slice(0, to + (callers?.length ?? 0));
 }
 
-/** Returns the same batch with a refusal in the place of each command that has one. It must have no callers. */
+/**
+ * Returns a copy of the batch with each command that exceeds a limit replaced by its rejection. The
+ * batch must have no callers.
+ */
 export function withRefusals(record: Uint8Array, excesses: readonly (LimitExcess | undefined)[]): Uint8Array<ArrayBuffer> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   const out = new ByteWriter(record.length);
@@ -126,10 +129,7 @@ export function withRefusals(record: Uint8Array, excesses: readonly (LimitExcess
   return out.written().slice();
 }
 
-/**
- * An OP_NO_SPACE gives this answer to its caller. `used` and `max` are in bytes, or for "keysFull"
- * in keys.
- */
+/** The result of an OP_NO_SPACE. `used` and `max` count bytes, or keys for "keysFull". */
 export interface NoSpace {
   readonly code: RefusalCode;
   readonly used: number;
@@ -137,7 +137,7 @@ export interface NoSpace {
   readonly of?: LimitSubject | undefined;
 }
 
-/** Reads the value of an OP_NO_SPACE. Returns undefined if it makes no sense. */
+/** Decodes the value of an OP_NO_SPACE. Returns undefined if it is malformed. */
 export function readNoSpace(value: Uint8Array): NoSpace | undefined {
   const view = new DataView(value.buffer, value.byteOffset, value.byteLength);
   const code = CODES[view.getFloat64(0, true) - 1];
@@ -158,7 +158,7 @@ function writeStub(view: DataView, at: number, { of, used, max }: SpaceRefusal):
   view.setFloat64(valueAt + 16, max, true);
 }
 
-/** Returns the length of the command at this position, or 0 if there is none. */
+/** Returns the length of the command at this offset, or 0 if there is none. */
 function lengthAt(view: DataView, at: number): number {
   const left = view.byteLength - at;
   if (left < COMMAND_HEADER_BYTES) return 0;
@@ -174,7 +174,7 @@ function grows(view: DataView, at: number): boolean {
   return typeof txn !== "string" && puts(txn);
 }
 
-/** Tells whether either branch could put a key. */
+/** Returns whether either branch can put a key. */
 export function puts(txn: TxnCommand): boolean {
   const couldPut = (op: TxnCommandOp): boolean =>
     op.kind === "put" || op.kind === "increment" || (op.kind === "txn" && puts(op.txn));

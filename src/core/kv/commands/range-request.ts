@@ -1,17 +1,17 @@
 import type { KeyInterval } from "../../bytes.ts";
 
-/** Says which key-values a read wants, in which order, and as of which revision. */
+/** The parameters of a range read: which key-value pairs, in what order, and at which revision. */
 export interface RangeRequest {
   readonly interval: KeyInterval;
-  /** The largest number of key-values to return. 0 means no limit. */
+  /** Maximum number of key-value pairs to return. 0 means no limit. */
   readonly limit: number;
   readonly order: "ascending" | "descending";
   readonly sortBy: "key" | "version" | "createRevision" | "modRevision" | "value";
   readonly keysOnly: boolean;
   readonly countOnly: boolean;
-  /** The revision to read. undefined means the present one. */
+  /** The revision to read at, or undefined for the current revision. */
   readonly revision: number | undefined;
-  /** These bounds are inclusive. They do not change `count` in the result. */
+  /** These filters are inclusive and do not affect `count` in the result. */
   readonly minModRevision?: number | undefined;
   readonly maxModRevision?: number | undefined;
   readonly minCreateRevision?: number | undefined;
@@ -19,8 +19,8 @@ export interface RangeRequest {
 }
 
 /**
- * Tells whether a page leaves out key-values that the request wants. `skipped` is the number of
- * key-values in the pages before it.
+ * Returns whether a page omits key-value pairs that the request asked for. `skipped` is the number
+ * of pairs in earlier pages.
  */
 export function isCut(
   { limit }: RangeRequest,

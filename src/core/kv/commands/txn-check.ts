@@ -1,10 +1,10 @@
 /**
- * Checks a transaction as far as this is possible without the data. The builder in a caller's
- * thread and every member that applies the transaction use the same function. It looks at both
- * branches, no matter which one will run.
+ * Validates a transaction as far as is possible without the data. The builder in the caller's
+ * thread and every member that applies the transaction run the same function. Both branches are
+ * checked, regardless of which one will run.
  *
- * The rule of keys: on no path through the nested transactions may a key be put twice, or be both
- * put and deleted, in any order. The two branches of one transaction exclude each other, so both
+ * The duplicate-key rule: no path through the nested transactions may put a key twice, or both put
+ * and delete it, in either order. The two branches of a transaction are mutually exclusive, so they
  * may write the same keys. Deletions may overlap. An increment counts as a put.
  */
 import { isCount } from "../../count.ts";
@@ -17,16 +17,16 @@ import type { RangeRequest } from "./range-request.ts";
 import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type TxnIncrement, type TxnPut } from "./txn-command.ts";
 
 /**
- * Returns why a transaction is refused, or undefined if it can be applied. The comparisons, and
- * the operations of each branch, may number at most `opsMax`. A nested transaction may use what
- * its parent leaves of that number.
+ * Returns the reason for rejecting a transaction, or undefined if it is valid. `opsMax` limits the
+ * number of comparisons and the number of operations in each branch. A nested transaction gets what
+ * its parent leaves of that limit.
  */
 export function checkTxn(txn: TxnCommand, opsMax: number, featureLevel: number = FEATURE_LEVEL): RefusalCode | undefined {
   const counted: Counted = { total: 0, puts: 0, deletions: 0, ttls: 0, increments: 0 };
   const fault = checkParts(txn, opsMax, 1, counted);
   if (fault !== undefined) return fault;
   if (featureLevel < COUNTERS_LEVEL && (counted.ttls > 1 || counted.increments > 0)) return "malformed";
-  // Most transactions write so little that no key can be written twice.
+  // Fast path: most transactions have too few writes to touch a key twice.
   if (counted.puts === 0 || (counted.puts === 1 && counted.deletions === 0)) return undefined;
   return writesOf(txn.success) === undefined || writesOf(txn.failure) === undefined ? "duplicateKey" : undefined;
 }
@@ -138,11 +138,11 @@ interface Writes {
 }
 
 /**
- * Returns what a branch writes, nested transactions included. Returns undefined if some path
- * through the branch writes a key twice.
+ * Returns the writes of a branch, including nested transactions, or undefined if some path through
+ * it writes a key twice.
  *
- * The cost is n log n. The result of a nested transaction names each key once, and its deletions
- * do not overlap. So the puts that lie in a deletion are looked at only once.
+ * Runs in O(n log n): the result for a nested transaction lists each key once and its deletions do
+ * not overlap, so each put inside a deletion is visited only once.
  */
 function writesOf(ops: readonly TxnCommandOp[]): Writes | undefined {
   const puts: PutOf[] = [];
@@ -196,7 +196,7 @@ function mergedIntervals(deletions: DeletionOf[]): KeyInterval[] {
   return merged;
 }
 
-/** Tells whether the deletion covers a put of another operation. `puts` must be sorted by key. */
+/** Returns whether the deletion covers a put from another operation. `puts` must be sorted by key. */
 function meetsPut({ interval, item }: DeletionOf, puts: readonly PutOf[]): boolean {
   let low = 0;
   let high = puts.length;

@@ -1,5 +1,5 @@
 /**
- * The encoding of a transaction, which is the value of its command. Numbers are little-endian.
+ * The encoding of a transaction, carried as the value of its command. Numbers are little-endian.
  *
  *   txn      u32 comparisons | u32 success | u32 failure
  *            | comparison ... | op of success ... | op of failure ...
@@ -15,10 +15,10 @@
  *   range    u32 keyBytes | u32 endBytes | f64 limit | f64 revision
  *            | f64 minMod | f64 maxMod | f64 minCreate | f64 maxCreate | start | end
  *   txn      txn
- *   increment  as a put, whose value is the amount as f64
+ *   increment  like put, with the amount as an f64 value
  *
- * This file only decides whether the bytes are a transaction. checkTxn() decides whether the
- * transaction may be applied.
+ * This file checks only that the bytes are well formed. checkTxn() decides whether the transaction
+ * may be applied.
  */
 import { ByteWriter, type KeyInterval } from "../../bytes.ts";
 import { CommandError, limitOf, type RefusalCode } from "../refusals.ts";
@@ -48,15 +48,13 @@ import {
   type TxnPut,
 } from "./txn-command.ts";
 
-/**
- * The position in each list is the code in the encoding. New values may only be added at the end.
- */
+/** A value's position in its list is its encoding, so these lists are append-only. */
 const TARGETS: readonly CompareTarget[] = ["version", "createRevision", "modRevision", "value", "lease"];
 const RESULTS: readonly CompareResult[] = ["equal", "not", "less", "greater"];
 const SORTS: readonly RangeRequest["sortBy"][] = ["key", "version", "createRevision", "modRevision", "value"];
 const ORDERS: readonly RangeRequest["order"][] = ["ascending", "descending"];
 
-/** The kinds of operations. Results use them too. */
+/** Operation kinds, also used in results. */
 export const KIND_PUT = 1;
 export const KIND_DELETE = 2;
 export const KIND_GET = 3;
@@ -64,12 +62,12 @@ export const KIND_RANGE = 4;
 export const KIND_TXN = 5;
 export const KIND_INCREMENT = 6;
 
-/** Set on comparisons, deletions and ranges that are about an interval and not one key. */
+/** Set on comparisons, deletions and ranges that target an interval rather than a single key. */
 const FLAG_INTERVAL = 2;
 const FLAG_KEYS_ONLY = 4;
 const FLAG_COUNT_ONLY = 8;
 
-/** The lengths of the headers, for code that reads a packed transaction in place. */
+/** Header sizes, for code that scans an encoded transaction in place. */
 export const TXN_HEADER_BYTES = 12;
 export const COMPARE_HEADER_BYTES = 24;
 export const OP_HEADER_BYTES = 8;
@@ -79,13 +77,13 @@ const NOTHING = new Uint8Array(0);
 const NO_VIEW = new DataView(NOTHING.buffer);
 const NO_OPS: readonly TxnCommandOp[] = [];
 const NO_COMPARES: readonly TxnCompare[] = [];
-/** This writer is used again for each transaction that is packed. */
+/** Reused for every transaction that is encoded. */
 const scratch = new ByteWriter(1_024);
 
 /**
- * Packs a transaction. Throws CommandError if it could never be applied. `opsMax` bounds
- * comparisons and operations as `limits.txnOpsMax` does. The result is a view that is valid until
- * the next call.
+ * Encodes a transaction. Throws CommandError if it could never be applied. `opsMax` limits
+ * comparisons and operations like `limits.txnOpsMax`. The returned view is valid until the next
+ * call.
  */
 export function packTxn(txn: TxnCommand, opsMax: number = TXN_OPS_MAX): Uint8Array {
   const fault = checkTxn(txn, opsMax);
@@ -96,7 +94,7 @@ export function packTxn(txn: TxnCommand, opsMax: number = TXN_OPS_MAX): Uint8Arr
   return scratch.written();
 }
 
-/** Writes a transaction without checking it. */
+/** Encodes a transaction without validating it. */
 export function writeTxn(writer: ByteWriter, txn: TxnCommand): void {
   writer.u32(txn.compare.length);
   writer.u32(txn.success.length);
@@ -174,7 +172,7 @@ function writeOp(writer: ByteWriter, op: TxnCommandOp): void {
   writer.setU32(start, writer.length - start);
 }
 
-/** Writes what a put and an increment have in common, which is everything before the value. */
+/** Writes the fields that a put and an increment share: everything before the value. */
 function writeUpToValue(writer: ByteWriter, op: TxnPut | TxnIncrement, ownFlags: number): void {
   const lease = op.lease === undefined ? undefined : canonicalLease(op.lease);
   const flags = ownFlags | (op.ttlMs === undefined ? 0 : FLAG_TTL) | (lease === undefined ? 0 : FLAG_COMMAND_LEASE);
@@ -209,17 +207,14 @@ function writeRange(writer: ByteWriter, request: RangeRequest): void {
   if (end !== undefined) writer.raw(end);
 }
 
-/**
- * In the encoding, 0 means that there is no bound. A bound of revision 0, which no key-value
- * meets, is written as -1.
- */
+/** 0 encodes "no upper bound", so a bound of revision 0, which matches nothing, is written as -1. */
 function upperBound(revision: number | undefined): number {
   return revision === 0 ? -1 : (revision ?? 0);
 }
 
 /**
- * Reads a transaction that fills all of the bytes. Its parts are views of them. Returns the reason
- * if the bytes are not a transaction. It never throws.
+ * Decodes a transaction that spans all of `bytes` and aliases them. Returns the reason if they are
+ * not a valid transaction. Never throws.
  */
 export function readTxn(bytes: Uint8Array): TxnCommand | RefusalCode {
   return new TxnReader().read(
@@ -232,8 +227,8 @@ export function readTxn(bytes: Uint8Array): TxnCommand | RefusalCode {
 }
 
 /**
- * Unpacks transactions, one after another. Each private method returns undefined for bytes that
- * make no sense. `#fault` then holds the reason.
+ * A reusable transaction decoder. On malformed input, the private methods return undefined and
+ * leave the reason in `#fault`.
  */
 export class TxnReader {
   #fault: RefusalCode = "malformed";
@@ -244,8 +239,8 @@ export class TxnReader {
   #featureLevel = 1;
 
   /**
-   * Reads the transaction that fills the bytes from `at` to `end`. `view` covers all of `bytes`.
-   * Returns the transaction, whose parts are views, or the reason why there is none.
+   * Decodes the transaction that spans `at` to `end`. `view` must cover all of `bytes`. Returns the
+   * transaction, which aliases `bytes`, or the reason that it is invalid.
    */
   read(bytes: Uint8Array, view: DataView, at: number, end: number, featureLevel: number): TxnCommand | RefusalCode {
     this.#featureLevel = featureLevel;
@@ -255,7 +250,7 @@ export class TxnReader {
     this.#total = 0;
     this.#fault = "malformed";
     const txn = this.#txn(end, 1);
-    // The reader does not keep the bytes in memory.
+    // Do not retain the input.
     this.#bytes = NOTHING;
     this.#view = NO_VIEW;
     return txn ?? this.#fault;
@@ -322,7 +317,7 @@ export class TxnReader {
     };
   }
 
-  /** Returns the key or the interval, or undefined if flags and lengths do not fit together. */
+  /** Returns the key or interval, or undefined if the flags and lengths are inconsistent. */
   #where(flags: number, keyAt: number, keyBytes: number, endBytes: number): Uint8Array | KeyInterval | undefined {
     const key = this.#bytes.subarray(keyAt, keyAt + keyBytes);
     if (flags === 0) return endBytes === 0 ? key : undefined;

@@ -1,42 +1,39 @@
 /**
- * An unpacked transaction: comparisons, and the operations of its two branches. txn-codec.ts packs
- * it, txn-check.ts refuses what cannot be applied, and machine/txn.ts applies it.
+ * A decoded transaction: its comparisons and the operations of its two branches. txn-codec.ts
+ * encodes it, txn-check.ts validates it, and machine/txn.ts applies it.
  *
- * The byte arrays are views. They belong to the caller, or to the packed command.
+ * The byte arrays are views into memory owned by the caller or by the encoded command.
  */
 import type { RangeRequest } from "./range-request.ts";
 import type { KeyInterval } from "../../bytes.ts";
 
 /**
- * The default of `limits.txnOpsMax`. It bounds the comparisons of a transaction, and the
- * operations of each branch.
+ * Default for `limits.txnOpsMax`, the limit on a transaction's comparisons and on the operations in
+ * each branch.
  */
 export const TXN_OPS_MAX = 128;
 
-/** Names the field of a key that a comparison looks at. */
+/** The field of a key that a comparison tests. */
 export type CompareTarget = "version" | "createRevision" | "modRevision" | "value" | "lease";
 export type CompareResult = "equal" | "not" | "less" | "greater";
 
 /**
- * A comparison. It holds for one key, or for every live key of an interval.
+ * A comparison, which must hold for a single key or for every live key in an interval.
  *
- * If there is no such key, its version, revisions and lease count as 0. A comparison of a value
- * never holds then, not even "not".
+ * If there is no such key, its version, revisions and lease are treated as 0, and a value
+ * comparison always fails, even with "not".
  */
 export interface TxnCompare {
   readonly where: Uint8Array | KeyInterval;
   readonly target: CompareTarget;
   readonly result: CompareResult;
-  /** The number to compare with, if `target` is the version or a revision. */
+  /** The operand if `target` is the version or a revision. */
   readonly number: number;
-  /**
-   * The bytes to compare with, if `target` is the value. They are compared byte by byte as
-   * unsigned numbers.
-   */
+  /** The operand if `target` is the value. Compared lexicographically as unsigned bytes. */
   readonly value: Uint8Array;
   /**
-   * The lease to compare with, if `target` is the lease. undefined stands for no lease, which
-   * counts as 0. Ids are compared as signed 64-bit numbers.
+   * The operand if `target` is the lease. undefined means no lease and compares as 0. IDs are
+   * compared as signed 64-bit integers.
    */
   readonly lease: string | undefined;
 }
@@ -47,14 +44,14 @@ export interface TxnPut {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly lease: string | undefined;
-  /** At feature level 1, at most one put of a transaction has a time to live. */
+  /** At feature level 1, at most one put per transaction may have a TTL. */
   readonly ttlMs: number | undefined;
   readonly ignoreValue: boolean;
   readonly ignoreLease: boolean;
   readonly prevKv: boolean;
 }
 
-/** Adds to a counter. `lease` and `ttlMs` are used only if it creates the key. */
+/** Adds to a counter. `lease` and `ttlMs` apply only if this creates the key. */
 export interface TxnIncrement {
   readonly kind: "increment";
   readonly key: Uint8Array;
@@ -79,14 +76,11 @@ export interface TxnGet {
 /** Reads an interval. */
 export interface TxnRange {
   readonly kind: "range";
-  /**
-   * If `revision` is undefined, the range sees the data as the operations before it have left
-   * them.
-   */
+  /** If `revision` is undefined, the range sees the writes of the preceding operations. */
   readonly request: RangeRequest;
 }
 
-/** Runs a transaction inside this one. */
+/** A nested transaction. */
 export interface TxnNested {
   readonly kind: "txn";
   readonly txn: TxnCommand;
@@ -102,8 +96,8 @@ export interface TxnCommand {
 }
 
 /**
- * Tells whether the transaction can only read. Then it does not go through the log. One with a
- * nested transaction counts as a write, whatever the nested one does.
+ * Returns whether the transaction is read-only and can therefore bypass the log. A nested
+ * transaction always counts as a write, whatever it contains.
  */
 export function isReadOnly(txn: TxnCommand): boolean {
   return txn.success.every(isRead) && txn.failure.every(isRead);
@@ -114,9 +108,8 @@ function isRead(op: TxnCommandOp): boolean {
 }
 
 /**
- * Returns the oldest revision that the ranges of a read-only transaction ask for, in either
- * branch. Revisions below `readableFrom` are ignored. The result is Infinity if no range names a
- * revision.
+ * Returns the oldest revision that a read-only transaction's ranges request in either branch,
+ * ignoring revisions below `readableFrom`. Returns Infinity if no range specifies one.
  */
 export function oldestRead({ success, failure }: TxnCommand, readableFrom: number): number {
   let oldest = Number.POSITIVE_INFINITY;
@@ -129,7 +122,7 @@ export function oldestRead({ success, failure }: TxnCommand, readableFrom: numbe
   return oldest;
 }
 
-/** Tells whether the target is one key and not an interval. */
+/** Returns whether the target is a single key rather than an interval. */
 export function isOneKey(where: Uint8Array | KeyInterval): where is Uint8Array {
   return "length" in where;
 }

@@ -1,4 +1,4 @@
-/** Tests what the machine does with the commands of users who mean harm. */
+/** Tests how the state machine handles commands from malicious users. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf, type BatchSession } from "../../batch.ts";
@@ -24,7 +24,7 @@ function change(machine: KvMachine, ...changes: AccountChange[]): void {
   for (const one of changes) apply(machine, (batch) => batch.changeAccounts(one));
 }
 
-/** The user ann may read and write "a/". Auth is still off. */
+/** The user ann may read and write "a/". Auth is still disabled. */
 function machineWithUsers(): KvMachine {
   const machine = newMachine();
   change(machine, { kind: "addRole", role: "team", grants: [["readwrite", "a/", "a0"]] }, ADD_ANN);
@@ -32,7 +32,7 @@ function machineWithUsers(): KvMachine {
   return machine;
 }
 
-/** Applies commands of a caller, a record at a time. `refusal` is that of the first one. */
+/** Applies a caller's commands one record at a time. `refusal` is the first command's rejection. */
 function run(machine: KvMachine, caller: Caller, builds: readonly Build[], session?: BatchSession) {
   const { record, count } = batchOf((batch) => {
     for (const build of builds) {
@@ -56,11 +56,11 @@ function openSession(machine: KvMachine, caller: Caller): BatchSession {
   return { ...wordsOfCommand(machine.appliedIndex, CLIENT_SESSION_PLACE), sequence: 1, acked: 0 };
 }
 
-test("a caller that only has the name of a session's owner gets none of its answers", () => {
+test("a caller that merely shares the session owner's name gets none of its cached responses", () => {
   const pairs: readonly (readonly [owner: Caller, other: Caller, ...between: AccountChange[]])[] = [
     [createCaller({ user: "root" }), createCaller({ user: "root", withoutRoot: true })],
     [createCaller({ user: "oidc:eve", roles: ["team"] }), createCaller({ user: "oidc:eve" })],
-    // A certificate without a name is this caller.
+    // The caller for a certificate without a name.
     [ANONYMOUS, createCaller({ user: "", roles: [] })],
     [ANN, ANN, { kind: "deleteUser", user: "ann" }, { ...ADD_ANN, roles: [] }],
   ];
@@ -82,7 +82,7 @@ test("an administrator can delete itself in its own session", () => {
   assert.equal(run(machine, ANN, [deletion], openSession(machine, ANN)).refusal, undefined);
 });
 
-test("the keys of a large lease are not judged again for each token or each denial", () => {
+test("a large lease's keys are not reauthorized for each token or denial", () => {
   const keys = 200;
   const machine = machineWithUsers();
   change(machine, { kind: "enable" });
@@ -104,7 +104,7 @@ test("the keys of a large lease are not judged again for each token or each deni
   assert.equal(renew(ANN).refusal, undefined);
 });
 
-test("a user who grants the ids of later leases makes no put fail", () => {
+test("a user cannot make puts fail by granting the IDs of future leases", () => {
   const machine = machineWithUsers();
   change(machine, { kind: "enable" });
   const index = machine.appliedIndex + 2;

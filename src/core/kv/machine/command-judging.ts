@@ -1,9 +1,9 @@
 /**
- * Judges a command where it is applied. If only the server judged, a write could wait in a queue
- * while its right is revoked, and would be applied all the same.
+ * Authorizes commands at apply time. If only the server checked, a write could wait in a queue
+ * while its permission was revoked and still be applied.
  *
- * A caller who uses a lease must have the right to write all of its keys. A lease may have a
- * million keys, so they are judged in slices.
+ * Using a lease requires write permission on all of its keys. A lease can have a million keys, so
+ * they are checked in slices.
  */
 import type { Caller } from "../accounts/caller.ts";
 import { isJudged, judge, NEEDS_ADMIN, type Denial, type Need } from "../accounts/judge.ts";
@@ -17,13 +17,14 @@ type LeaseNeed = Need & { readonly kind: "lease" };
 const NO_LEASES: readonly LeaseNeed[] = [];
 const NONE_DENIED: ReadonlySet<string> = new Set();
 
-/** Each machine has one. Call begin(), and then step() for as long as `isUnderWay` is true. */
+/** One per state machine. Call begin(), then step() while `isUnderWay` is true. */
 export class CommandJudging {
-  /** Why the last command is refused, or undefined. */
+  /** Why the last command was denied, or undefined. */
   denial: Denial | undefined = undefined;
   /**
-   * The leases that the last renewal may not renew. It is refused only if it may renew none. A client
-   * renews all its leases with one command, and must not lose all of them because of one.
+   * The leases that the last renewal is not permitted to renew. The command is rejected only if all
+   * of them are denied, because a client renews all its leases with one command and must not lose
+   * them all over one.
    */
   deniedLeases: ReadonlySet<string> = NONE_DENIED;
   readonly #data: RevisionedData;
@@ -41,7 +42,7 @@ export class CommandJudging {
     return this.#at < this.#leases.length;
   }
 
-  /** Judges all but the keys of leases. `caller` is undefined for the application. */
+  /** Checks everything except the keys of leases. `caller` is undefined for the application. */
   begin(command: CommandReader, caller: Caller | undefined): void {
     const { accounts } = this.#data;
     this.denial = undefined;
@@ -51,14 +52,14 @@ export class CommandJudging {
     this.denial = judge(accounts, caller, needs);
     if (this.denial !== undefined || !needs.some(isOfLease) || judge(accounts, caller, NEEDS_ADMIN) === undefined) return;
     this.#caller = caller;
-    // A lease that is named many times is judged once.
+    // Deduplicate, so that each lease is checked once.
     this.#leases = [...new Map(needs.filter(isOfLease).map((need) => [need.id, need])).values()];
     this.#at = 0;
     this.#denied = command.op === OP_LEASE_RENEW ? new Set() : undefined;
     this.deniedLeases = this.#denied ?? NONE_DENIED;
   }
 
-  /** Judges up to `budget` keys, and returns what is left of the budget. */
+  /** Checks up to `budget` keys and returns the remaining budget. */
   step(budget: number): number {
     const { accounts, leases, leaseWriters, table } = this.#data;
     const caller = this.#caller!;
@@ -88,7 +89,10 @@ export class CommandJudging {
     return left;
   }
 
-  /** Tells whether the lease still has the key for which it was last denied, and the caller may not write it. */
+  /**
+   * Returns whether the key that last caused a denial is still attached to the lease and not
+   * writable by the caller.
+   */
   #isStillDenied(lease: string): boolean {
     const data = this.#data;
     const where = data.leaseWriters.deniedKey(lease);

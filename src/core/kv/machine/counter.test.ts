@@ -29,7 +29,7 @@ function refusalAt(featureLevel: number, build: Build): string | undefined {
   return results.refusal?.code;
 }
 
-test("an entry of feature level 1 has no increments, and one time to live in a transaction", () => {
+test("a feature level 1 entry allows no increments and only one TTL per transaction", () => {
   const builds = [alone(1), txn({ op: "increment", key: "n", by: 1 }), txn(fleeting("a"), fleeting("b")), txn(fleeting("a"))];
   assert.deepEqual(
     builds.map((build) => refusalAt(1, build)),
@@ -38,11 +38,11 @@ test("an entry of feature level 1 has no increments, and one time to live in a t
   for (const build of builds) assert.equal(refusalAt(2, build), undefined);
 });
 
-test("members refuse an amount that is no safe integer", () => {
+test("members reject an amount that is not a safe integer", () => {
   for (const by of [0.5, Number.NaN, Number.POSITIVE_INFINITY, 2 ** 53]) assert.equal(refusalAt(2, alone(by)), "malformed");
 });
 
-test("an increment counts as growth, and adds no more than the leader expects", () => {
+test("an increment counts as growth and adds no more than the leader estimates", () => {
   for (const build of [alone(Number.MIN_SAFE_INTEGER), txn({ op: "increment", key: "n", by: Number.MIN_SAFE_INTEGER })]) {
     const machine = newMachine();
     const { record } = batchOf(build);

@@ -1,17 +1,17 @@
 /**
- * Counters are whole numbers that are stored as decimal text, such as "42" or "-7". So every client
- * can read and set them. They stay within the safe integers, where a sum is exact.
+ * Counters are integers stored as decimal text, such as "42" or "-7", so that any client can read
+ * and set them. They are restricted to safe integers, for which addition is exact.
  */
 import type { RecordRef, Table } from "../table/table.ts";
 
 const MINUS = 0x2d;
 const ZERO = 0x30;
-/** The largest safe integer has this many digits. */
+/** The number of digits in the largest safe integer. */
 const DIGITS_MAX = 16;
 
 /**
- * Returns the number of a live record plus `by`, or the reason why there is no such sum. The record
- * 0 stands for a missing key, which counts as 0.
+ * Returns a live record's counter plus `by`, or the reason that it cannot be incremented. A `ref`
+ * of 0 means a missing key, which counts as 0.
  */
 export function counterSum(table: Table, ref: RecordRef, by: number): number | "notCounter" | "counterRange" {
   const before = ref === 0 ? 0 : readCounter(table.value(ref));
@@ -19,7 +19,7 @@ export function counterSum(table: Table, ref: RecordRef, by: number): number | "
   return Number.isSafeInteger(before) && Number.isSafeInteger(before + by) ? before + by : "counterRange";
 }
 
-/** Returns the value that stands for a safe integer. */
+/** Encodes a safe integer as a counter value. */
 export function counterBytes(counter: number): Uint8Array {
   const text = String(counter);
   const bytes = new Uint8Array(text.length);
@@ -36,6 +36,6 @@ function readCounter(value: Uint8Array): number | undefined {
     if (digit < 0 || digit > 9) return undefined;
     counter = counter * 10 + digit;
   }
-  // A subtraction never gives the negative zero.
+  // Unlike negation, subtraction never yields negative zero.
   return first === 1 ? 0 - counter : counter;
 }

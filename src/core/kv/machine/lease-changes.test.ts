@@ -48,7 +48,7 @@ const keysOf = (machine: KvMachine, lease: string): string[] => {
   return unpackLeaseKeys(keys, count).map(textOf);
 };
 
-test("a lease that was granted outlives its last key, and a second grant of its id is refused", () => {
+test("a granted lease outlives its last key, and a duplicate grant is rejected", () => {
   const machine = create();
   assert.equal(refusal(apply(machine, (batch) => batch.grantLease("ab", 100))), undefined);
   assert.equal(machine.revision, 1, "a grant adds no revision");
@@ -76,7 +76,7 @@ test("a second put with the same lease does not attach the key twice, and a put 
   assert.equal(machine.revision, revision, "the key was no longer attached to the lease");
 });
 
-test("a revocation takes all keys in the order of their bytes at one revision, whatever the slices", () => {
+test("a revocation deletes all keys in byte order at one revision, regardless of slicing", () => {
   const keys = ["c", "\xff", "a", "b\0", "b", "aa"];
   for (const slice of [1, 2, 5, 100]) {
     const machine = create();
@@ -101,7 +101,7 @@ test("a revocation takes all keys in the order of their bytes at one revision, w
   }
 });
 
-test("a revocation of a lease without keys makes no revision", () => {
+test("revoking a lease without keys creates no revision", () => {
   const machine = create();
   apply(machine, (batch) => batch.grantLease(LEASE, 100));
   const results = apply(machine, (batch) => batch.revokeLease(LEASE));
@@ -127,7 +127,7 @@ test("one renewal renews many leases and reports the result for each", () => {
   assert.deepEqual([read(machine, LEASE).dueMs, read(machine, LEASE).ttlMs], [110, 100]);
 });
 
-test("a renewal is too late in the entry whose clock makes the lease due", () => {
+test("a renewal is too late if its entry's clock expires the lease", () => {
   const machine = create();
   apply(machine, (batch) => batch.grantLease(LEASE, 10), 0);
   const results = apply(machine, (batch) => batch.renewLeases([LEASE]), 10);
@@ -136,7 +136,7 @@ test("a renewal is too late in the entry whose clock makes the lease due", () =>
   assert.equal(machine.leases, 0);
 });
 
-test("a lease that is due but still has keys cannot be renewed, used or read, but can be revoked", () => {
+test("an expired lease that still has keys can be revoked, but not renewed, used or read", () => {
   const machine = create();
   apply(machine, (batch) => batch.grantLease("1", 10), 0);
   for (let from = 0; from < EXPIRED_KEYS_MAX; from += 100)
@@ -161,7 +161,7 @@ test("a lease that is due but still has keys cannot be renewed, used or read, bu
   assert.equal(machine.nextDue(), 10);
 });
 
-test("a put is refused if the id of its lease was chosen by a client before, and nothing is written", () => {
+test("a put is rejected if a client already chose its lease ID, and nothing is written", () => {
   const machine = create();
   apply(machine, (batch) => batch.grantLease("20001", 100));
   const results = apply(machine, (batch) => {
@@ -173,7 +173,7 @@ test("a put is refused if the id of its lease was chosen by a client before, and
   assert.equal(machine.table.keys, 1);
 });
 
-test("a malformed lease command is refused by the builder and by the machine", () => {
+test("both the builder and the state machine reject a malformed lease command", () => {
   const refused = (build: (batch: CommandBatch) => void): string | undefined => {
     try {
       build(new CommandBatch());
@@ -220,9 +220,9 @@ test("a malformed lease command is refused by the builder and by the machine", (
   assert.equal(refusal(new ResultReader(machine.results())), "malformed");
 });
 
-test("a snapshot holds all leases, also those without keys and those whose id was used before", () => {
-  // The put is command 1 of entry 3, so its lease gets the id 30000. A lease with that id was
-  // granted and revoked before.
+test("a snapshot includes all leases, even empty ones and those with a reused ID", () => {
+  // The put is command 1 of entry 3, so its lease gets ID 30000, which an earlier, revoked lease
+  // also had.
   const again = create();
   apply(again, (batch) => batch.grantLease("30000", 1_000));
   apply(again, (batch) => {
@@ -246,7 +246,7 @@ test("a snapshot holds all leases, also those without keys and those whose id wa
   assert.equal(stateHash(restored), stateHash(again));
 });
 
-test("the keys of a lease are those of the moment of the request, and are refused above a bound", () => {
+test("a lease's keys are listed as of the request, and rejected above a limit", () => {
   const machine = create();
   apply(machine, (batch) => batch.grantLease(LEASE, 100));
   apply(machine, attach(LEASE, "c", "a", "b"));

@@ -1,10 +1,9 @@
 /**
- * Applies an entry's changes to leases, in slices. Either one lease ends with all its keys,
- * because it is due or was revoked, or many leases are renewed. Only one of the two is under way
- * at a time.
+ * Applies an entry's lease changes in slices. A change either removes one expired or revoked lease
+ * with all its keys, or renews a list of leases. Only one change is in progress at a time.
  *
- * The keys of a lease are deleted in the order of their bytes and at one revision. The machine
- * decides when, and keeps count of the revisions.
+ * A lease's keys are deleted in byte order, all at one revision. The state machine decides when
+ * that happens and assigns the revisions.
  */
 import { assert } from "../../assert.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../commands/lease-commands.ts";
@@ -13,14 +12,14 @@ import type { ResultWriter } from "../results/result.ts";
 import type { RevisionedData } from "../state/state.ts";
 import type { DeletionCause } from "../table/table.ts";
 
-/** Ends and renews the leases of one machine. */
+/** Expires, revokes and renews the leases of one state machine. */
 export class LeaseChanges {
   readonly #data: RevisionedData;
   #keys: LeaseKeys | undefined = undefined;
   #ids: Uint8Array | undefined = undefined;
   #denied: ReadonlySet<string> | undefined = undefined;
   #renewed = 0;
-  /** Why the lease ends, or the last one ended, and how many of its keys were deleted so far. */
+  /** Why the current or last lease was removed, and how many of its keys have been deleted so far. */
   cause: DeletionCause = "expiry";
   deleted = 0;
 
@@ -37,7 +36,7 @@ export class LeaseChanges {
   }
 
   /**
-   * Ends a lease, which must exist. The lease itself is removed at once. endSome() then deletes
+   * Removes a lease, which must exist. The lease disappears immediately, and endSome() then deletes
    * its keys.
    */
   beginEnding(id: string, cause: "expiry" | "revocation"): void {
@@ -48,8 +47,8 @@ export class LeaseChanges {
   }
 
   /**
-   * Works on up to `budget` records and returns what is left of the budget. Once isEnding is false
-   * again, all keys are deleted.
+   * Processes up to `budget` records and returns the remaining budget. All keys have been deleted
+   * once isEnding is false.
    */
   endSome(budget: number, revision: number): number {
     const keys = this.#keys;
@@ -69,8 +68,8 @@ export class LeaseChanges {
   }
 
   /**
-   * Begins a renewal. `ids` must not change until isRenewing is false again. The `denied` ones are
-   * answered as if they did not exist.
+   * Starts a renewal. `ids` must not change until isRenewing is false again. Leases in `denied` are
+   * reported as if they did not exist.
    */
   beginRenewal(ids: Uint8Array, denied: ReadonlySet<string>): void {
     this.#denied = denied;
@@ -79,8 +78,8 @@ export class LeaseChanges {
   }
 
   /**
-   * Renews some of the leases and returns what is left of the budget. `results` is undefined if
-   * nobody waits for the answer.
+   * Renews up to `budget` leases and returns the remaining budget. `results` is undefined if no
+   * caller is waiting for the result.
    */
   renewSome(budget: number, clockMs: number, results: ResultWriter | undefined): number {
     const ids = this.#ids;

@@ -47,7 +47,7 @@ function outcomes(results: ResultReader): string[] {
   return codes;
 }
 
-/** Applies a batch whose entry has other facts than its own. */
+/** Applies a batch with overridden entry metadata. */
 function applyWith(machine: KvMachine, batch: PackedBatch, facts: { callers?: Uint8Array; session?: BatchSession }): string[] {
   machine.begin({ ...entryOf(machine, batch), ...facts }, true);
   while (!machine.step(1_000));
@@ -55,7 +55,7 @@ function applyWith(machine: KvMachine, batch: PackedBatch, facts: { callers?: Ui
 }
 
 function openSession(machine: KvMachine, caller: Caller): BatchSession {
-  // A client's session is the second command of its batch.
+  // A client opens its session in the second command of its batch.
   const opening: Build = (batch) => {
     batch.closeSession({ high: 0, low: 1 });
     batch.openSession({ window: 8, lifeMs: 60_000 });
@@ -88,7 +88,7 @@ function restore(slices: Iterable<Uint8Array>): KvMachine | SnapshotFault {
   return restoring.finish({ index: 1_000, term: 1 });
 }
 
-/** Cuts the stream into slices of exactly this length, also inside of records. */
+/** Splits the stream into slices of exactly `sliceBytes`, even within records. */
 function* slicesOf(reading: ReturnType<typeof readSnapshot>, sliceBytes: number): Generator<Uint8Array> {
   for (let read = reading.read(sliceBytes); read !== undefined; read = reading.read(sliceBytes))
     for (let at = 0; at < read.length; at += sliceBytes) yield read.slice(at, at + sliceBytes);
@@ -96,7 +96,7 @@ function* slicesOf(reading: ReturnType<typeof readSnapshot>, sliceBytes: number)
 
 const junk = fc.oneof(fc.jsonValue({ maxDepth: 2 }), fc.constantFrom("", "x".repeat(NAME_LENGTH_MAX + 1), -2, 0.5, 1e300, [[]]));
 
-test("bytes that are no caller never throw, and may do nothing, whether auth is on or off", () => {
+test("a malformed caller never throws and has no permissions, whether or not auth is enabled", () => {
   const wrongCallers = [
     ...["[]", "null", "{}", '"root"', '["root"]', '["root",0]', '["root",0,-2]', '["root",-1,-1]', '["root",0.5,-1]'],
     ...['[["root"],0,-1]', '["x",0,-1,"root"]', '["x",0,-1,null]', '["x",0,-1,["root",1]]', '["root",0,-1', "[".repeat(100_000)],
@@ -129,7 +129,7 @@ test("bytes that are no caller never throw, and may do nothing, whether auth is 
   );
 });
 
-test("damaged changes never throw, change nothing if they are refused, and are never applied for a user", () => {
+test("corrupt auth changes never throw, have no effect if rejected, and are never applied for a user", () => {
   const fields = ["kind", "user", "role", "hash", "roles", "grant", "grants", "key", "end", "digest", "__proto__"];
   const changes: readonly AccountChange[] = [
     { kind: "addUser", user: "new", hash: HASH, roles: ["a"] },
@@ -167,7 +167,7 @@ test("damaged changes never throw, change nothing if they are refused, and are n
   assert.ok(restore(slicesOf(readSnapshot(machine), 4_096)) instanceof KvMachine, "all that was applied can be restored");
 });
 
-test("commands keep their callers when those that grow are taken out of the batch", () => {
+test("commands keep their callers when growing commands are removed from the batch", () => {
   const { record, count } = batchOf((batch) => {
     for (const caller of [ROOT, ANN, undefined, ANONYMOUS, ROOT]) {
       put("z")(batch);
@@ -186,7 +186,7 @@ test("commands keep their callers when those that grow are taken out of the batc
   assert.notEqual(found[0], "applied");
 });
 
-test("a user can neither use nor close the session of another, not even after a snapshot", () => {
+test("a user can neither use nor close another's session, even after a snapshot", () => {
   const first = machineWithUsers();
   const session = openSession(first, ANN);
   assert.deepEqual(applyWith(first, by(ANN, put("a")), { session }), ["applied"]);
@@ -203,7 +203,7 @@ test("a user can neither use nor close the session of another, not even after a 
   }
 });
 
-test("a state with accounts, authors and owners is the same after a snapshot, however it is sliced", () => {
+test("users, roles, authors and owners survive a snapshot, however it is sliced", () => {
   const machine = machineWithUsers();
   const bare = stateHash(machine);
   openSession(machine, BOB);
@@ -231,7 +231,7 @@ test("a state with accounts, authors and owners is the same after a snapshot, ho
   assert.equal(stateHash(restore(slicesOf(reading, 100)) as KvMachine), hash, "later changes are not in the snapshot");
 });
 
-test("a damaged record of accounts is refused", () => {
+test("a corrupt auth store record is rejected", () => {
   const page = { page: 0, names: ["ann"], places: "00".repeat(1_024) };
   const user = { user: "u", since: 2, roles: [] };
   const head = { revision: 2, isEnabled: true, tokensFrom: 1 };
@@ -251,7 +251,7 @@ test("a damaged record of accounts is refused", () => {
   for (const record of damaged) assert.equal(reasonOf(record), "account", JSON.stringify(record).slice(0, 80));
 });
 
-test("authors take bounded memory, and all members forget the same ones", () => {
+test("authors use bounded memory, and all members evict the same ones", () => {
   const name = (revision: number): string => String(revision).padStart(NAME_LENGTH_MAX, "u");
   const write = (machine: KvMachine, slice: number): void => {
     const build: Build = (batch) => {

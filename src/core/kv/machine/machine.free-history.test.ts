@@ -9,7 +9,7 @@ import { createTable } from "../table/packed-table.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
-/** Makes a machine with three keys of a kilobyte, which one command then deletes. */
+/** Creates a state machine with three 1 KB keys, then deletes them in one command. */
 function emptied(): KvMachine {
   const machine = newMachine();
   for (const key of ["a", "b", "c"]) apply(machine, (batch) => batch.put(bytes(key), new Uint8Array(1_000)));
@@ -17,7 +17,7 @@ function emptied(): KvMachine {
   return machine;
 }
 
-test("the history of the present revision can be removed: it stays readable, and writes continue", () => {
+test("the current revision's history can be freed while it stays readable and writes continue", () => {
   const machine = emptied();
   assert.equal(machine.revision, 5);
   assert.ok(machine.usedBytes > 3_000);
@@ -36,7 +36,7 @@ test("the history of the present revision can be removed: it stays readable, and
   assert.deepEqual([machine.revision, machine.readableFrom], [6, 6]);
 });
 
-test("freeing history beyond the present revision frees all of it, and freeing it again is no error", () => {
+test("freeing history beyond the current revision frees all of it, and is idempotent", () => {
   const machine = emptied();
   apply(machine, (batch) => batch.freeHistory(3));
   assert.deepEqual([machine.revision, machine.compactRevision], [5, 3]);
@@ -46,7 +46,7 @@ test("freeing history beyond the present revision frees all of it, and freeing i
   assert.deepEqual([machine.revision, machine.compactRevision], [5, 5]);
 });
 
-test("a state without history is restored equal, and its memory is freed", () => {
+test("a state without history restores identically, and its memory is freed", () => {
   const machine = emptied();
   apply(machine, (batch) => batch.freeHistory(5));
   while (!machine.maintain(100));

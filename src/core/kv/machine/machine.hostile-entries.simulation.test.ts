@@ -1,10 +1,10 @@
 /**
- * Applies entries of any bytes: batches of all kinds of commands and of several sessions, in which
- * bits are changed, parts are cut out, and lengths and numbers are replaced.
+ * Fuzzes the state machine with batches of every command type from several sessions, corrupted by
+ * flipping bits, cutting out spans, and replacing lengths and numbers.
  *
- * Nothing may throw, and members must stay equal even if they work differently. They apply the
- * entries in other slices, wait for the results or not, hold pins and read in between, are
- * restored from a snapshot on the way, or free memory at another pace.
+ * Nothing may throw, and members must not diverge even when they work differently: using different
+ * slice sizes, collecting results or not, holding pins and reading between steps, restoring from a
+ * snapshot midway, or freeing memory at a different pace.
  */
 import { readSnapshot, stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
@@ -26,7 +26,7 @@ const LIVES = 150;
 const ENTRIES = 40;
 const text = (value: string): Uint8Array => new TextEncoder().encode(value);
 
-/** Returns a number below `below`. Equal seeds give equal numbers. */
+/** Returns a number less than `below`. Deterministic for a given seed. */
 type Draw = (below: number) => number;
 
 function drawOf(seed: number): Draw {
@@ -156,7 +156,7 @@ class Drawing {
   }
 }
 
-/** Makes a batch, which may be damaged. Its commands are behind the prefix. */
+/** Creates a possibly corrupt batch. Its commands follow the prefix. */
 function drawnRecord(draw: Draw, sessions: readonly BatchSession[]): { record: Uint8Array; count: number } {
   const batch = new CommandBatch(64, undefined, FEATURE_LEVEL);
   const drawing = new Drawing(draw, sessions);
@@ -182,7 +182,7 @@ function spoiled(record: Uint8Array, draw: Draw): Uint8Array {
       record[at] = [0, 1, 2, 8, 16, 64, 128, 255][draw(8)]!;
       return record;
     case 2:
-      // Changes the header of the first command: its kind, its flags or its lengths.
+      // Corrupt the first command's header: its kind, flags or lengths.
       record[BATCH_PREFIX_BYTES + draw(Math.min(length, COMMAND_HEADER_BYTES))] = draw(OP_INCREMENT + 3);
       return record;
     case 3:
@@ -238,7 +238,7 @@ function standing(machine: KvMachine): unknown {
   };
 }
 
-/** Applies an entry. Between its steps, the machine is used for something else. */
+/** Applies an entry, interleaving other work between its steps. */
 function applyBusily(machine: KvMachine, entry: MachineEntry, wanted: boolean, draw: Draw): Uint8Array {
   machine.begin(entry, wanted);
   for (let steps = 0; !machine.step(1 + draw(4)); steps++) {
@@ -254,7 +254,7 @@ function applyBusily(machine: KvMachine, entry: MachineEntry, wanted: boolean, d
   return machine.results();
 }
 
-test("entries of any bytes are applied without harm, and members stay equal even if they work differently", () => {
+test("arbitrary entries are applied safely, and members that work differently do not diverge", () => {
   for (let seed = 0; seed < LIVES; seed++) {
     const draw = drawOf(seed);
     const busy = newMachine(seed);

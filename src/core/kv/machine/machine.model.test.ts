@@ -11,7 +11,7 @@ const TABLES: readonly { readonly name: string; readonly createTable: () => Tabl
 ];
 
 for (const { name, createTable: create, runs } of TABLES) {
-  test(`after any actions, state, ranges, watches and snapshots agree with the model, on a ${name} table`, () => {
+  test(`state, ranges, watches and snapshots match the model after any actions, on a ${name} table`, () => {
     fc.assert(
       fc.property(history, actions, (limits, done) => {
         new World({ createTable: create, history: limits }).run(done);

@@ -8,7 +8,7 @@ import { actions, history } from "../test/world.ts";
 
 const opened = await openPrivates();
 
-describe("the property rejects a machine in which", () => {
+describe("the property rejects a state machine in which", () => {
   for (const { name } of CANARIES) {
     test(name, () => {
       const canary = opened.CANARIES.find((each) => each.name === name)!;

@@ -6,11 +6,11 @@ import { ResultReader } from "../results/result.ts";
 import { createTable } from "../table/packed-table.ts";
 import { KvMachine } from "./machine.ts";
 
-test("each command has room for a short answer, also without a session and without room for results", () => {
+test("every command can return a small result, even with no session and no result budget", () => {
   const table = createTable({ hashSeed: { low: 1, high: 2 } });
   const machine = new KvMachine({ table, history: { revisionsMax: 10, bytesMax: 1 << 20 } });
   machine.boundResults(0);
-  // Each put asks for the value of the one before.
+  // Each put requests the previous value.
   const sizes = [4_000, 4_000, 5_000, 4_000, 0];
   const batch = new CommandBatch();
   for (const bytes of sizes) batch.put(Uint8Array.of(1), new Uint8Array(bytes), { prevKv: true });

@@ -36,7 +36,7 @@ const put =
   (batch: CommandBatch): void =>
     batch.put(bytesOf(key), bytesOf(value), options);
 
-test("an empty store is at revision 1, and the first write makes 2", () => {
+test("an empty store is at revision 1, and the first write creates revision 2", () => {
   const machine = create();
   assert.equal(machine.revision, 1);
   assert.equal(machine.compactRevision, 0);
@@ -45,7 +45,7 @@ test("an empty store is at revision 1, and the first write makes 2", () => {
   assert.equal(results.revision, 2);
 });
 
-test("each command of a batch makes a revision of its own, or none if it changes nothing", () => {
+test("each command in a batch creates its own revision, unless it changes nothing", () => {
   const machine = create();
   const results = apply(machine, (batch) => {
     put("a")(batch);
@@ -61,7 +61,7 @@ test("each command of a batch makes a revision of its own, or none if it changes
   assert.equal(results.deleted, 2);
 });
 
-test("readers see a deletion in slices either as a whole or not at all", () => {
+test("a sliced deletion is atomic to readers", () => {
   const machine = create();
   apply(machine, (batch) => {
     for (let i = 0; i < 20; i++) put(`k${String(i).padStart(2, "0")}`)(batch);
@@ -85,10 +85,10 @@ test("readers see a deletion in slices either as a whole or not at all", () => {
   assert.equal(machine.revision, before + 1);
 });
 
-test("one entry ends leases until a bound on their keys is reached, and the next entry ends the rest", () => {
+test("one entry expires leases up to a key limit, and the next entry expires the rest", () => {
   const machine = create();
   const keys = EXPIRED_KEYS_MAX + 500;
-  // The first lease has many keys. The one behind it has a single key.
+  // The first lease has many keys, and the next has only one.
   apply(machine, put("first", "", { ttlMs: 10 }), 0);
   const lease = "0000000000010000";
   for (let from = 0; from < keys; from += 250) {
@@ -109,7 +109,7 @@ test("one entry ends leases until a bound on their keys is reached, and the next
   assert.equal(machine.nextDue(), undefined);
 });
 
-test("leases that are due end before the commands of the same entry run", () => {
+test("due leases expire before the same entry's commands run", () => {
   const machine = create();
   apply(machine, put("a", "old", { ttlMs: 10 }), 0);
   const results = apply(machine, (batch) => batch.compareAndSwap(bytesOf("a"), undefined, bytesOf("new")), 10);
@@ -117,7 +117,7 @@ test("leases that are due end before the commands of the same entry run", () => 
   assert.equal(machine.revision, 4);
 });
 
-test("the lease clock never goes back", () => {
+test("the lease clock is monotonic", () => {
   const machine = create();
   apply(machine, () => undefined, 100);
   apply(machine, put("a", "", { ttlMs: 10 }), 50);
@@ -125,7 +125,7 @@ test("the lease clock never goes back", () => {
   assert.equal(machine.nextDue(), 110);
 });
 
-test("the id of a put's lease is the place of the put in the log", () => {
+test("a put's lease ID is the put's position in the log", () => {
   const machine = create();
   const results = apply(machine, (batch) => {
     put("a")(batch);
@@ -158,7 +158,7 @@ test("a compacted revision can be read only by the holder of a pin", () => {
   assert.equal(machine.pin(5)?.revision, 5);
 });
 
-test("history keeps the changes of the last entry, however large they are", () => {
+test("history retains the last entry's changes, however large", () => {
   const machine = create({ revisionsMax: 1, bytesMax: 0 });
   apply(machine, put("a"));
   apply(machine, (batch) => {
@@ -169,7 +169,7 @@ test("history keeps the changes of the last entry, however large they are", () =
   assert.equal(machine.compactRevision, machine.revision - 1);
 });
 
-test("the number of pins is bounded, and a range that cannot get one is refused", () => {
+test("pins are limited, and a range that cannot get one is rejected", () => {
   const machine = create();
   const pins = Array.from({ length: PINS_MAX }, () => machine.pin());
   assert(pins.every((pin) => pin !== undefined));
@@ -180,7 +180,7 @@ test("the number of pins is bounded, and a range that cannot get one is refused"
   assert("kvs" in range(machine, {}));
 });
 
-test("a range above the bound is refused, and a page ends at its bound", () => {
+test("a range above the size limit is rejected, and a page stops at its limit", () => {
   const machine = create();
   apply(machine, (batch) => {
     for (let i = 0; i < 9; i++) put(`k${i}`, "x".repeat(60))(batch);
@@ -197,7 +197,7 @@ test("a range above the bound is refused, and a page ends at its bound", () => {
   assert("kvs" in one && one.returned === 1, "a page is never empty while there is more");
 });
 
-test("a cancelled range releases its pin", () => {
+test("a canceled range releases its pin", () => {
   const machine = create({ revisionsMax: 1, bytesMax: 1_000_000 });
   apply(machine, put("a"));
   const reading = machine.range({
@@ -217,7 +217,7 @@ test("a cancelled range releases its pin", () => {
   assert.equal(machine.freedRevision, machine.compactRevision);
 });
 
-test("point reads are answered in order as of one revision, and bytes that make no sense are answered too", () => {
+test("point reads are served in order at one revision, and malformed bytes also get a response", () => {
   const machine = create();
   apply(machine, put("a", "1"));
   const batch = new ReadBatch();
@@ -236,7 +236,7 @@ test("point reads are answered in order as of one revision, and bytes that make 
   assert.deepEqual(machine.readAt(batch.finish(), 0, 9), { refused: "future", revision: 2 });
 });
 
-test("previous key-values above the bound of a result are left out, and the result says so", () => {
+test("previous key-values beyond the result size limit are omitted, and the result says so", () => {
   const table = createSimpleTable();
   const ref = table.put({ key: bytesOf("a"), value: new Uint8Array(100), revision: 2, lease: undefined });
   const writer = new ResultWriter(150);
@@ -253,7 +253,7 @@ test("previous key-values above the bound of a result are left out, and the resu
   assert.equal(reader.next(), false);
 });
 
-test("entries out of order and a snapshot inside an entry break an invariant", () => {
+test("out-of-order entries and a mid-entry snapshot violate an invariant", () => {
   const machine = create();
   apply(machine, put("a"));
   assert.throws(
@@ -264,7 +264,7 @@ test("entries out of order and a snapshot inside an entry break an invariant", (
   assert.throws(() => readSnapshot(machine), /broken invariant/);
 });
 
-test("an empty machine can begin at a later place in the log", () => {
+test("an empty state machine can start at a later log index", () => {
   const machine = new KvMachine({ table: createSimpleTable(), applied: { index: 7, term: 2, clockMs: 5 } });
   assert.deepEqual([machine.appliedIndex, machine.appliedTerm, machine.clockMs, machine.revision], [7, 2, 5, 1]);
 });

@@ -1,17 +1,18 @@
 /**
- * The replicated state machine of the key-value data. It applies the entries of the log in order
- * and answers reads. It is a pure function of its input: members that applied the same entries
- * hold the same state, no matter how the work was sliced and what was read in between.
+ * The replicated key-value state machine. It applies log entries in order and serves reads. It is
+ * deterministic: members that have applied the same entries hold the same state, regardless of how
+ * the work was sliced or what was read in between.
  *
- * Revisions are those of etcd. An empty store is at revision 1. Each command that changes
- * something adds 1, even if it changes many keys. A command that changes nothing adds none.
+ * Revisions follow etcd. An empty store is at revision 1, and each command that changes something
+ * adds 1, however many keys it changes. A command that changes nothing leaves the revision as it
+ * is.
  *
- * Time is the lease clock in the entries. Applying an entry first ends the leases that are due at
- * its reading, each at a revision of its own. Then it runs the commands one by one.
+ * Time comes from the lease clock in the entries. Applying an entry first expires the leases that
+ * are due at its clock reading, each at its own revision, and then runs the commands in order.
  *
- * No bytes of a command make applying throw. A command that cannot be applied has a refusal as its
- * result. Applying may pause inside a command after any number of records. Readers see only whole
- * revisions.
+ * Applying never throws, whatever bytes a command contains: a command that cannot be applied gets a
+ * rejection as its result. Applying can pause inside a command after any number of records, but
+ * readers see only complete revisions.
  */
 import { CLIENTS_LEVEL, OMITTED_VALUES_LEVEL } from "../../levels.ts";
 import { CLIENT_SESSION_PLACE, CLIENT_SESSIONS_SHARE, EXPIRED_KEYS_MAX } from "../limits.ts";
@@ -85,7 +86,7 @@ export type { Pin } from "../table/pins.ts";
 /** Copying or comparing this many bytes (2 ** 12) costs about as much as handling one record. */
 const BYTES_A_RECORD_LOG2 = 12;
 
-/** The state that a machine begins with, unless it begins empty. */
+/** The initial state of a machine that does not start empty. */
 export interface MachineState {
   readonly data: RevisionedData;
   readonly revision: number;
@@ -94,25 +95,22 @@ export interface MachineState {
   readonly appliedTerm: number;
 }
 
-/** A machine is made with these options. */
 export interface KvMachineOptions {
-  /** The table is empty or holds `state`. Only the machine may change it. */
+  /** Must be empty or hold `state`. Only the machine may modify it. */
   readonly table: Table;
   /**
-   * The bounds of history. They must be the same on all members of a cluster. A machine that is
-   * restored takes those of the stream.
+   * History limits, which must be the same on all members of a cluster. A restored machine uses the
+   * limits from the snapshot stream.
    */
   readonly history?: HistoryLimits | undefined;
   readonly state?: MachineState | undefined;
-  /**
-   * For an empty machine: the place in the log that it stands for, if that is not the beginning.
-   */
+  /** For an empty machine, the log position that it corresponds to. Defaults to the start of the log. */
   readonly applied?: { readonly index: number; readonly term: number; readonly clockMs: number } | undefined;
 }
 
 /**
- * A committed entry. If `commands` is undefined, the entry has none, but its clock still counts.
- * Nobody may change the bytes until the entry is applied.
+ * A committed entry. `commands` is undefined if it has none, in which case it still advances the
+ * clock. The bytes must not be modified until the entry has been applied.
  */
 export interface MachineEntry {
   readonly index: number;
@@ -120,23 +118,20 @@ export interface MachineEntry {
   readonly clockMs: number;
   readonly commands: Uint8Array | undefined;
   readonly count: number;
-  /** The feature level of the entry, by whose rules it is applied (levels.ts). */
+  /** The feature level whose rules apply to this entry (levels.ts). */
   readonly featureLevel: number;
-  /** The session numbers of the commands, or undefined if they belong to no session. */
+  /** The session and sequence numbers of the commands, or undefined if they have no session. */
   readonly session?: BatchSession | undefined;
-  /**
-   * Names the callers of the commands (accounts/caller.ts). If it is missing, all commands are the
-   * application's.
-   */
+  /** The callers of the commands (accounts/caller.ts). If absent, all commands belong to the application. */
   readonly callers?: Uint8Array | undefined;
 }
 
-/** Hears of a change of the accounts, before any later revision can be read. */
+/** Called on each auth store change, before any later revision becomes readable. */
 export type AccountsListener = (change: AccountChange, caller: Caller | undefined) => void;
 
 /**
- * Applies entries and answers reads. Between begin() and the step() that returns true, reads may
- * continue and watches may be served. Snapshots may not be begun.
+ * Applies entries and serves reads. Between begin() and the step() that returns true, reads and
+ * watches may proceed, but a snapshot must not be started.
  */
 export class KvMachine {
   readonly table: Table;
@@ -145,11 +140,11 @@ export class KvMachine {
   #wantedHistory: () => number = () => Number.POSITIVE_INFINITY;
   readonly #commands: CommandReader = new CommandReader();
   readonly #resultWriter: ResultWriter = new ResultWriter();
-  /** This writer begins each answer to point reads with the size of the last one. */
+  /** Sizes each point-read response buffer from the previous response. */
   readonly #answerWriter = new ByteWriter();
   readonly #callers: CallerReader = new CallerReader();
   readonly #judging: CommandJudging;
-  /** The caller of the present command, and the revision before that command. */
+  /** The caller of the current command, and the revision before that command. */
   #caller: Caller | undefined = undefined;
   #revisionBeforeCommand = 0;
   onAccountsChanged: AccountsListener | undefined = undefined;
@@ -160,11 +155,11 @@ export class KvMachine {
   #term = 0;
   #clock = 0;
 
-  /** The entry that is being applied. The fields below tell how far it is. */
+  /** The entry being applied. The fields below track its progress. */
   #entry: MachineEntry | undefined = undefined;
   /**
-   * `#wantAll`: somebody waits for the results of this entry. `#wantResults`: the result of the
-   * present command is written, at least so that its session can remember it.
+   * `#wantAll`: a caller is waiting for this entry's results. `#wantResults`: the current command's
+   * result is being encoded, if only for its session to cache.
    */
   #wantAll = false;
   #wantResults = false;
@@ -174,8 +169,8 @@ export class KvMachine {
   #expiryDone = false;
   #expiredKeys = 0;
   /**
-   * The bytes of values that the puts of this entry have kept, and those that the last command has
-   * kept. The latter count as work.
+   * Total size of the values kept by this entry's puts, and by the last command alone. The latter
+   * is charged to the step budget.
    */
   #keptBytes = 0;
   #keptNow = 0;
@@ -206,20 +201,20 @@ export class KvMachine {
     this.#publish();
   }
 
-  /** The revision of the last whole command. */
+  /** The revision of the last completed command. */
   get revision(): number {
     return this.#currentRevision;
   }
 
-  /** The last revision whose events are gone. */
+  /** The last revision whose events have been discarded. */
   get compactRevision(): number {
     return this.data.ledger.compactRevision;
   }
 
   /**
-   * The first revision that can be read. It can also be watched from, unless it is the present
-   * revision and its events are gone. Callers are told this number as the compact revision. It is
-   * 1 if nothing was compacted.
+   * The oldest readable revision, or 1 if nothing has been compacted. This is what callers see as
+   * the compact revision. A watch can also start here, unless it is the current revision and its
+   * events have been discarded.
    */
   get readableFrom(): number {
     return Math.min(this.data.ledger.compactRevision + 1, this.#currentRevision);
@@ -229,52 +224,46 @@ export class KvMachine {
     return this.data.ledger.limits;
   }
 
-  /** The logical bytes of history above the compact revision. They are equal on all members. */
+  /** Logical size of the history above the compact revision. Identical on all members. */
   get historyBytes(): number {
     return this.data.ledger.historyBytes;
   }
 
-  /**
-   * The logical bytes of live keys and history, which count against quotas. They are equal on all
-   * members.
-   */
+  /** Logical size of live keys and history, which counts against quotas. Identical on all members. */
   get usedBytes(): number {
     return this.data.liveBytes + this.data.ledger.historyBytes;
   }
 
   /**
-   * The logical bytes of compacted history that is still in this member's memory. A pin holds it,
-   * or it was not freed yet.
+   * Logical size of the compacted history still in this member's memory, because it is pinned or
+   * has not been freed yet.
    */
   get heldBytes(): number {
     return Math.max(0, this.table.historyBytes - this.data.ledger.historyBytes);
   }
 
-  /** Returns the length of the key's present value, or 0 if the key has none. */
+  /** Returns the size of the key's current value, or 0 if it has none. */
   valueBytes(key: Uint8Array): number {
     const ref = key.length === 0 ? 0 : this.data.live(key);
     return ref === 0 ? 0 : this.table.valueBytes(ref);
   }
 
-  /**
-   * Returns how many bytes are freed if history up to and including this revision is compacted.
-   */
+  /** Returns how many bytes would be freed by compacting history through this revision, inclusive. */
   bytesFreedBy(revision: number): number {
     return this.data.ledger.bytesThrough(revision);
   }
 
   /**
-   * Returns the revision up to which history must be compacted to free this many logical bytes. If
-   * history has fewer, it returns the revision that frees them all. It returns 0 if there is no
-   * history.
+   * Returns the revision through which history must be compacted to free this many logical bytes,
+   * or to free all of it if history is smaller. Returns 0 if there is no history.
    */
   revisionFreeing(bytes: number): number {
     return this.data.ledger.revisionFreeing(bytes);
   }
 
   /**
-   * Records that were superseded at or before this revision may be gone from this member's memory.
-   * It is at most the compact revision.
+   * Records superseded at or before this revision may have been freed from this member's memory.
+   * Never exceeds the compact revision.
    */
   get freedRevision(): number {
     return this.#freed;
@@ -292,17 +281,17 @@ export class KvMachine {
     return this.#clock;
   }
 
-  /** Rises with each deleted key that had a lease. It differs between members. */
+  /** Counts deleted keys that had a lease. Differs between members. */
   get leasedKeysDeleted(): number {
     return this.data.leasedKeysDeleted;
   }
 
-  /** Only the machine may change them. */
+  /** Only the machine may modify the auth store. */
   get accounts(): Accounts {
     return this.data.accounts;
   }
 
-  /** Returns what a limit of keys or bytes counts (state/limit-tallies.ts). */
+  /** Returns the current usage under a key or byte limit (state/limit-tallies.ts). */
   amountOf(limit: AccountLimit): Readonly<Amount> | undefined {
     return this.data.tallies.amountOf(limit);
   }
@@ -316,7 +305,7 @@ export class KvMachine {
     };
   }
 
-  /** Returns the user who has written a revision, or "" (accounts/authors.ts). */
+  /** Returns the user who wrote a revision, or "" (accounts/authors.ts). */
   authorOf(revision: number): string {
     return this.data.authors.of(revision);
   }
@@ -325,20 +314,20 @@ export class KvMachine {
     return this.data.leases.count;
   }
 
-  /** Tells whether an entry was begun and is not finished. */
+  /** Whether an entry is partially applied. */
   get applying(): boolean {
     return this.#entry !== undefined;
   }
 
   /**
-   * Returns the reading of the lease clock at which the next lease is due. If that reading has
-   * passed, more leases were due than one entry ends, and another entry must be proposed.
+   * Returns the lease clock reading at which the next lease is due. A reading in the past means
+   * that more leases were due than one entry can expire, so another entry must be proposed.
    */
   nextDue(): number | undefined {
     return this.data.leases.nextDue;
   }
 
-  /** Begins to apply an entry. It must follow the last one, which must be finished. */
+  /** Starts applying an entry. It must follow the previous entry, which must be finished. */
   begin(entry: MachineEntry, wantResults: boolean): void {
     assert(this.#entry === undefined, "one entry is applied at a time");
     assert(entry.index > this.#index, "entries are applied in order");
@@ -357,7 +346,7 @@ export class KvMachine {
     if (entry.commands !== undefined) this.#commands.open(entry.commands, entry.featureLevel);
   }
 
-  /** Works on up to `recordsMax` commands and keys. Returns true when the entry is finished. */
+  /** Processes up to `recordsMax` commands and keys. Returns true when the entry is finished. */
   step(recordsMax: number): boolean {
     assert(this.#entry !== undefined, "an entry was begun");
     let budget = Math.max(1, recordsMax);
@@ -390,8 +379,8 @@ export class KvMachine {
   }
 
   /**
-   * Bounds the results of one entry, if the bound is below ANSWER_BYTES_MAX. This changes only
-   * what callers are told, never the state.
+   * Lowers the limit on one entry's results below ANSWER_BYTES_MAX. This affects only the
+   * responses, never the state.
    */
   boundResults(bytesMax: number): void {
     this.#resultWriter.boundAll(bytesMax);
@@ -433,16 +422,14 @@ export class KvMachine {
   }
 
   /**
-   * Answers packed point reads as of the current revision. Bytes that make no sense are answered
-   * with "absent". Once the answers are longer than `bytesMax`, further values are left out.
+   * Serves encoded point reads at the current revision. Malformed reads are reported as "absent".
+   * Once the response exceeds `bytesMax`, further values are omitted.
    */
   read(reads: Uint8Array, count: number, bytesMax: number = ANSWER_BYTES_MAX): Uint8Array<ArrayBuffer> {
     return this.#answer(reads, count, { revision: this.#currentRevision, bytesMax });
   }
 
-  /**
-   * Answers packed point reads as of a past revision, or returns why that revision cannot be read.
-   */
+  /** Serves encoded point reads at a past revision, or returns why that revision cannot be read. */
   readAt(
     reads: Uint8Array,
     count: number,
@@ -452,14 +439,14 @@ export class KvMachine {
     return this.#refusal(revision) ?? this.#answer(reads, count, { revision, bytesMax });
   }
 
-  /** Begins to read a range. The caller must read it to its end or cancel it. */
+  /** Starts a range read. The caller must finish or cancel it. */
   range(request: RangeRequest, options: RangeReadingOptions = {}): RangeReading {
     return new RangeReading(this.#basis(request.revision ?? this.#currentRevision, options.pinned), this.table, request, options);
   }
 
   /**
-   * Begins a packed transaction that only reads (isReadOnly). Returns the refusal if it is not
-   * one. The caller must read it to its end or cancel it.
+   * Starts an encoded read-only transaction (isReadOnly), or returns a rejection if it is not one.
+   * The caller must finish or cancel it.
    */
   readTxn(packed: Uint8Array, answerBytesMax?: number): TxnReading | RefusalCode {
     const txn = readTxn(packed);
@@ -471,8 +458,8 @@ export class KvMachine {
     const pins = this.#pins;
     const clockMs = this.#clock;
     const { data, readableFrom } = this;
-    // The pin keeps the past revisions that the transaction reads, even if they are compacted
-    // before it gets to them.
+    // Pin the past revisions that the transaction reads, in case they are compacted before it
+    // reaches them.
     const pin = pins.hold(Math.min(revision, oldestRead(txn, readableFrom)));
     return new TxnReading(
       { data, pins, revision, readableFrom, clockMs, index: 0, command: 0, keptBytesMax: 0, isNewest },
@@ -483,8 +470,8 @@ export class KvMachine {
   }
 
   /**
-   * Returns a lease and, if wanted, its keys, or undefined if there is no live lease with this id.
-   * It may only be called between entries. `bytesMax` bounds the keys.
+   * Returns a lease, optionally with its keys, or undefined if no live lease has this ID.
+   * `bytesMax` limits the size of the keys. Must be called between entries.
    */
   lease(id: string, withKeys: boolean, bytesMax: number = ANSWER_BYTES_MAX): LeaseReading | undefined {
     assert(this.#entry === undefined, "leases are read between entries");
@@ -495,8 +482,8 @@ export class KvMachine {
   }
 
   /**
-   * Returns a copy of all leases, including those that are due and did not end yet. It may only be
-   * called between entries.
+   * Returns a copy of all leases, including those that are due but not yet removed. Must be called
+   * between entries.
    */
   leaseColumns(): LeaseColumns {
     assert(this.#entry === undefined, "leases are read between entries");
@@ -504,25 +491,26 @@ export class KvMachine {
   }
 
   /**
-   * Keeps a revision readable on this member until the pin is released, even if it is compacted
-   * meanwhile. A pin that is held for long costs memory. Returns undefined if the revision is no
-   * longer in memory or if PINS_MAX pins are held.
+   * Keeps a revision readable on this member until the pin is released, even across compaction.
+   * Long-lived pins cost memory. Returns undefined if the revision is no longer in memory or
+   * PINS_MAX pins are already held.
    */
   pin(revision: number = this.#currentRevision): Pin | undefined {
     return revision < this.#freed || revision > this.#currentRevision ? undefined : this.#pins.hold(revision);
   }
 
   /**
-   * Keeps present and future history in memory until the pin is released. A record store that is
-   * written later than the data needs this.
+   * Keeps current and future history in memory until the pin is released. Needed by a record store
+   * whose writes lag behind the data.
    */
   holdHistory(): Pin {
     return this.#pins.holdAnyway(this.compactRevision);
   }
 
   /**
-   * Returns the revision up to which compacted history is freed even if watches still read it. They
-   * may hold back this much of it, besides two revisions of any size (HistoryLedger.freedAnyway).
+   * Returns the revision through which compacted history is freed even if watches are still reading
+   * it. Watches may hold back up to `limits`, plus two revisions of any size
+   * (HistoryLedger.freedAnyway).
    */
   freedAnyway(limits: HistoryLimits): number {
     if (this.heldBytes <= limits.bytesMax) return Math.max(0, this.compactRevision - limits.revisionsMax);
@@ -530,16 +518,16 @@ export class KvMachine {
   }
 
   /**
-   * Sets a function that returns the first revision whose history is still needed. The watches use
-   * it, because they read history without pins. There can be only one such function.
+   * Registers a function that returns the oldest revision whose history is still needed. Watches
+   * use this because they read history without pins. Only one function can be registered.
    */
   keepHistoryFor(wanted: () => number): void {
     this.#wantedHistory = wanted;
   }
 
   /**
-   * Returns the present state, in the form in which a snapshot needs it. It may only be called
-   * between entries. The caller must release the pin in the result.
+   * Captures the current state for a snapshot. Must be called between entries, and the caller must
+   * release the returned pin.
    */
   copy(): SnapshotBasis {
     assert(this.#entry === undefined, "a snapshot is taken between entries");
@@ -557,15 +545,15 @@ export class KvMachine {
     };
   }
 
-  /** Begins to hash the data as of a revision. The caller must read it to its end or cancel it. */
+  /** Starts hashing the data at a revision. The caller must finish or cancel it. */
   hash(revision: number = this.#currentRevision): HashReading | ReadRefused {
     const basis = this.#basis(revision);
     return "refused" in basis ? basis : new HashReading(basis);
   }
 
   /**
-   * Frees the memory of history that is no longer part of the state. Returns true when there is
-   * nothing left to free now.
+   * Frees history that is no longer part of the state. Returns true when nothing more can be freed
+   * for now.
    */
   maintain(recordsMax: number): boolean {
     const wanted = Math.min(this.compactRevision, this.#pins.lowestRevision, this.#wantedHistory());
@@ -585,8 +573,8 @@ export class KvMachine {
     this.#index = entry.index;
     this.#term = entry.term;
     this.#entry = undefined;
-    // However small the bounds of history are, the changes of the last entry can be watched and
-    // the present revision can be read.
+    // However low the history limits are, the last entry's changes stay watchable and the current
+    // revision stays readable.
     this.data.ledger.trim(Math.min(this.#revisionBefore, this.#currentRevision - 1));
   }
 
@@ -596,7 +584,7 @@ export class KvMachine {
     else this.#leaseChanges.beginEnding(id, "expiry");
   }
 
-  /** Deletes keys of the lease that is ending. They all go at one revision. */
+  /** Deletes keys of the lease being removed, all at the same revision. */
   #endLease(budgetBefore: number): number {
     const leaseChanges = this.#leaseChanges;
     const budget = leaseChanges.endSome(budgetBefore, this.#currentRevision + 1);
@@ -633,8 +621,8 @@ export class KvMachine {
     this.#revisionBeforeCommand = this.#currentRevision;
     if (this.#caller !== undefined && entry.session !== undefined && this.#isForeign(entry.session)) fault ??= "sessionGone";
     if (fault === undefined && entry.session !== undefined) {
-      // Every member makes the answer that the session will remember, even if nobody waits for it
-      // here. For a plain put, the revision is enough.
+      // Every member encodes the result for the session to cache, even if no local caller is
+      // waiting. For a plain put, the revision is enough.
       const isPlain = commands.op === OP_PUT && (commands.flags & FLAG_PREV_KV) === 0;
       if (!this.#sessions.begin(commands, command, isPlain, this.#currentRevision)) return true;
       if (!isPlain) this.#wantResults ||= this.#sessions.isUnderWay;
@@ -649,21 +637,21 @@ export class KvMachine {
     return true;
   }
 
-  /** Notes who has written the revision of the last command. A command writes one at most. */
+  /** Records the author of the last command's revision. A command writes at most one revision. */
   #noteAuthor({ user }: Caller): void {
     this.#caller = undefined;
     if (user !== "" && this.#currentRevision > this.#revisionBeforeCommand) this.data.authors.note(this.#currentRevision, user);
   }
 
   /**
-   * Tells whether another user than the present caller has opened this session of a client. Ids of
-   * sessions can be guessed, and a session remembers answers that only its owner may see.
+   * Returns whether this client session was opened by a user other than the current caller. Session
+   * IDs are guessable, and a session caches results that only its owner may see.
    */
   #isForeign({ high, low }: Pick<BatchSession, "high" | "low">): boolean {
     return (low & 0xffff) === CLIENT_SESSION_PLACE && this.data.sessions.ownerOf(high, low) !== sessionOwnerOf(this.#caller);
   }
 
-  /** Runs the present command, unless it was denied. */
+  /** Runs the current command unless it was denied. */
   #runJudged(entry: MachineEntry, command: number): void {
     const commands = this.#commands;
     const { denial } = this.#judging;
@@ -701,7 +689,7 @@ export class KvMachine {
         if (this.#wantResults) this.#resultWriter.beginRenewal(commands.valueBytes / LEASE_ID_BYTES);
         break;
       case OP_LEASE_REVOKE:
-        // A lease that is due but did not end yet can be revoked too. Its keys are deleted now.
+        // A lease that is due but not yet removed can still be revoked, which deletes its keys now.
         if (this.data.leases.has(commands.lease!)) this.#leaseChanges.beginEnding(commands.lease!, "revocation");
         else this.#refuse("leaseNotFound", commands.lease);
         break;
@@ -731,8 +719,8 @@ export class KvMachine {
   }
 
   /**
-   * Keeps a later user of the same name from the answers that the sessions of a deleted one remember.
-   * They are not closed, because the present command may belong to one of them.
+   * Prevents a future user with the same name from reading the results cached in a deleted user's
+   * sessions. The sessions stay open because the current command may belong to one of them.
    */
   #disownSessions(user: string): void {
     for (const withoutRoot of [false, true]) this.data.sessions.replaceOwner(sessionOwnerOf({ user, withoutRoot }), NO_OWNER);
@@ -751,7 +739,7 @@ export class KvMachine {
     const keeps = commands.flags & (FLAG_IGNORE_VALUE | FLAG_IGNORE_LEASE);
     const kept = keeps === 0 ? 0 : data.live(key);
     if (keeps !== 0 && kept === 0) {
-      // If the lease does not exist either, that is the error to report, as in etcd.
+      // As in etcd, a missing lease takes precedence over a missing key.
       if ((commands.flags & FLAG_COMMAND_LEASE) !== 0 && !data.leases.isLive(commands.lease!, this.#clock))
         this.#refuse("leaseNotFound", commands.lease);
       else this.#refuse("keyNotFound", undefined);
@@ -767,7 +755,7 @@ export class KvMachine {
     let lease = this.#wantedLease(entry, command);
     if (lease === false) return;
     if ((keeps & FLAG_IGNORE_LEASE) !== 0) lease = this.table.lease(kept);
-    // The value that stays is copied, because a view of it would not be valid after the change.
+    // Copy the kept value, because the put would invalidate a view of it.
     const value = (keeps & FLAG_IGNORE_VALUE) !== 0 ? this.table.value(kept).slice() : commands.value();
     const before = data.put(key, value, this.#currentRevision + 1, lease);
     this.#currentRevision++;
@@ -776,7 +764,7 @@ export class KvMachine {
     else this.#resultWriter.compareAndSwap(commands.op, this.#currentRevision, true);
   }
 
-  /** Runs an increment. A key that exists stays on its lease, so its time is not extended. */
+  /** Runs an increment. An existing key keeps its lease, so its TTL is not extended. */
   #increment(entry: MachineEntry, command: number): void {
     const { data, table } = this;
     const key = this.#commands.key();
@@ -794,7 +782,7 @@ export class KvMachine {
     if (this.#wantResults) this.#resultWriter.increment(this.#currentRevision, sum);
   }
 
-  /** Refuses a put and returns true if it would exceed a limit of its user or of a prefix. */
+  /** Rejects a put and returns true if it would exceed a user or prefix limit. */
   #exceedsLimit(key: Uint8Array, valueBytes: number): boolean {
     const excess = this.data.excess(key, valueBytes, accountOf(this.#caller));
     if (excess !== undefined && (this.#wantResults || this.#sessions.isUnderWay))
@@ -803,8 +791,8 @@ export class KvMachine {
   }
 
   /**
-   * Returns the lease that the command names, or makes one for its time to live. If it cannot be
-   * had, this refuses the command and returns false.
+   * Returns the lease that the command specifies, or creates one for its TTL. On failure, rejects
+   * the command and returns false.
    */
   #wantedLease(entry: MachineEntry, command: number): string | undefined | false {
     const commands = this.#commands;
@@ -869,7 +857,7 @@ export class KvMachine {
   #compact(revision: number): void {
     const { ledger } = this.data;
     const isFuture = revision > this.#currentRevision;
-    // If nothing was ever compacted, a compaction that removes nothing is no error.
+    // If nothing has ever been compacted, a no-op compaction is not an error.
     const isGone = revision <= ledger.compactRevision + 1 && ledger.compactRevision > 0;
     if (!Number.isSafeInteger(revision) || revision < 0) return this.#refuse("malformed", undefined);
     if (isFuture || isGone) {
@@ -883,8 +871,8 @@ export class KvMachine {
   }
 
   /**
-   * Removes history up to and including a revision, which is at most the present one. The present
-   * revision stays readable, but its events are gone.
+   * Discards history through the given revision, capped at the current one. The current revision
+   * stays readable even if its events are discarded.
    */
   #freeHistory(revision: number): void {
     if (!Number.isSafeInteger(revision) || revision < 0) return this.#refuse("malformed", undefined);
@@ -901,16 +889,16 @@ export class KvMachine {
   }
 
   /**
-   * Tells whether a command has written only a part of its changes. The table then holds records
-   * that are newer than the revision.
+   * Whether a command is partially applied, in which case the table holds records newer than the
+   * current revision.
    */
   get #isInsideCommand(): boolean {
     return this.#leaseChanges.isEnding || this.#deleting !== undefined || this.#txn !== undefined;
   }
 
   /**
-   * Opens a session. Its id is the place of this command in the log, as with the lease of a put.
-   * So the id is equal on all members and is never given twice.
+   * Opens a session. Like the lease of a put, it takes its ID from the command's position in the
+   * log, so the ID is the same on all members and is never reused.
    */
   #openSession(entry: MachineEntry, command: number, bounds: { readonly window: number; readonly lifeMs: number }): void {
     if (!areSessionBounds(bounds)) return this.#refuse("malformed", undefined);
@@ -937,8 +925,8 @@ export class KvMachine {
   }
 
   /**
-   * Adds a lease, or refuses the command and returns false. The id may be in use already, even for
-   * the lease of a put: a client may have chosen that id before.
+   * Adds a lease, or rejects the command and returns false. Even the generated ID of a put's lease
+   * can collide, because a client may have chosen that ID earlier.
    */
   #addLease(id: string, ttlMs: number, kind: number): boolean {
     const { leases, accounts } = this.data;
@@ -953,10 +941,7 @@ export class KvMachine {
     return false;
   }
 
-  /**
-   * Counts the bytes of a value that a put keeps. Refuses the command and returns false if there
-   * are too many.
-   */
+  /** Accounts for a value that a put keeps. Rejects the command and returns false if over the limit. */
   #keep(bytes: number): boolean {
     if (this.#keptBytes + bytes > KEPT_BYTES_MAX) {
       this.#refuse("keptBytes", undefined);
@@ -978,7 +963,7 @@ export class KvMachine {
       this.#resultWriter.refuse(this.#commands.op, this.#currentRevision, code, lease, max);
   }
 
-  /** Answers a command that the leader had no room for. OP_NO_SPACE has taken its place. */
+  /** Responds to a command that the leader replaced with OP_NO_SPACE. */
   #refuseForSpace(value: Uint8Array): void {
     if (!this.#wantResults) return;
     const refusal = readNoSpace(value);
@@ -1026,7 +1011,7 @@ export class KvMachine {
     return 0;
   }
 
-  /** Answers the point reads of read() and readAt(). */
+  /** Serves the point reads of read() and readAt(). */
   #answer(
     reads: Uint8Array,
     count: number,
@@ -1059,9 +1044,9 @@ export class KvMachine {
   }
 
   /**
-   * Returns why a revision cannot be read, or undefined if it can. A compacted revision may still
-   * be in memory because of a pin. Only the holder of that pin may read it, so that all members
-   * answer everyone else in the same way.
+   * Returns why a revision cannot be read, or undefined if it can. A pin may keep a compacted
+   * revision in memory, but only the pin's holder may read it, so that every other reader gets the
+   * same response from all members.
    */
   #refusal(revision: number, pinned = false): ReadRefused | undefined {
     if (revision > this.#currentRevision) return { refused: "future", revision: this.#currentRevision };

@@ -21,10 +21,7 @@ interface Id {
   readonly low: number;
 }
 
-/**
- * Two members that apply the same entries. On one of them callers wait for the results, on the
- * other nobody does.
- */
+/** Two members that apply the same entries. Callers wait for results on only one of them. */
 class Pair {
   featureLevel = 1;
   asked: KvMachine = new KvMachine({ table: createSimpleTable() });
@@ -65,14 +62,14 @@ class Pair {
     return session;
   }
 
-  /** Applies one command with these session numbers. */
+  /** Applies one command with the given session sequence numbers. */
   once(id: Id, sequence: number, fill: (batch: CommandBatch) => void, { acked = 0, clockMs = 0 } = {}): ResultReader {
     const results = this.apply(numbered(id, sequence, fill, acked), clockMs);
     assert(results.next());
     return results;
   }
 
-  /** Replaces the silent member by one that is restored from a snapshot of the other. */
+  /** Replaces the silent member with one restored from the other's snapshot. */
   restore(): void {
     this.silent = restored(streamOf(this.asked), this.asked.appliedIndex) as KvMachine;
     assert(this.silent instanceof KvMachine);
@@ -92,7 +89,7 @@ class Pair {
   }
 }
 
-/** Returns a batch, with the numbers that its commands have in a session. */
+/** A batch and the session sequence numbers of its commands. */
 interface Numbered {
   readonly record: Uint8Array;
   readonly count: number;
@@ -126,7 +123,7 @@ function increment(batch: CommandBatch, by: string): void {
   batch.put(bytesOf("a"), bytesOf(by), { prevKv: true });
 }
 
-test("a put that arrives again is answered with its first revision and changes nothing", () => {
+test("a retried put returns its original revision and changes nothing", () => {
   const pair = new Pair();
   const id = pair.open();
   assert.equal(pair.once(id, 1, put).revision, 2);
@@ -137,7 +134,7 @@ test("a put that arrives again is answered with its first revision and changes n
   assert.equal(pair.asked.revision, 3);
 });
 
-test("every kind of command that arrives again gets its first answer, on every member and after a snapshot", () => {
+test("every kind of retried command gets its original response, on every member and after a snapshot", () => {
   const txn = packTxn({
     compare: [],
     success: [
@@ -186,7 +183,7 @@ test("every kind of command that arrives again gets its first answer, on every m
   }
 });
 
-/** Returns everything that a result says. */
+/** Returns all fields of a result. */
 function bodyOf(reader: ResultReader): unknown {
   const { op, refusal, revision, succeeded, deleted, cut, renewals } = reader;
   const renewed = Array.from({ length: renewals }, (_, at) => reader.renewedTtlMs(at));
@@ -194,7 +191,7 @@ function bodyOf(reader: ResultReader): unknown {
   return { op, refusal, revision, succeeded, deleted, cut, renewed, kvs };
 }
 
-test("the commands of a batch may arrive again one by one, in any order and together with new ones", () => {
+test("a batch's commands can be retried individually, in any order and alongside new ones", () => {
   const pair = new Pair();
   const id = pair.open();
   const fill = (batch: CommandBatch): void => {
@@ -211,7 +208,7 @@ function refusalOf(reader: ResultReader): RefusalCode | undefined {
   return reader.refusal?.code;
 }
 
-test("a command outside the window is refused and never applied", () => {
+test("a command outside the window is rejected and never applied", () => {
   const pair = new Pair();
   const id = pair.open(4);
   assert.equal(refusalOf(pair.once(id, 5, put)), "sessionWindow");
@@ -222,7 +219,7 @@ test("a command outside the window is refused and never applied", () => {
   assert.equal(pair.asked.revision, 3);
 });
 
-test("a session that has ended never returns, not even after a snapshot", () => {
+test("an ended session never comes back, even after a snapshot", () => {
   const pair = new Pair();
   const id = pair.open(4, 1_000);
   assert.equal(refusalOf(pair.once(id, 1, put, { clockMs: 999 })), undefined);
@@ -240,7 +237,7 @@ test("a session that has ended never returns, not even after a snapshot", () => 
   assert.equal(refusalOf(pair.run((batch) => batch.closeSession(next), 2_998)), "sessionGone");
 });
 
-test("a state that a new cluster begins with has no sessions", () => {
+test("a new cluster's bootstrap state has no sessions", () => {
   const pair = new Pair();
   const id = pair.open();
   pair.once(id, 1, put);
@@ -252,7 +249,7 @@ test("a state that a new cluster begins with has no sessions", () => {
   assert.equal(refusalOf(pair.once(id, 2, put)), "sessionGone");
 });
 
-test("a batch gives its session to all its commands, except those about sessions", () => {
+test("a batch's session applies to all its commands except session commands", () => {
   const pair = new Pair();
   const id = pair.open();
   const fill = (batch: CommandBatch): void => {
@@ -282,7 +279,7 @@ test("a batch gives its session to all its commands, except those about sessions
   }
 });
 
-test("only the revision of an answer is remembered if the answer is too long", () => {
+test("only the revision of an oversized response is cached", () => {
   const pair = new Pair();
   const id = pair.open();
   const longest = "x".repeat(ANSWER_BYTES_KEPT_MAX);
@@ -329,7 +326,7 @@ test("only the outcome of a result is remembered if it has too many keys", () =>
   assert.deepEqual(pair.once(id, 2, deleteAll).refusal, { code: "answerNotKept", max: 102, lease: undefined });
 });
 
-test("a session remembers the same answers on a member whose results have no more room", () => {
+test("a session caches the same responses on a member whose result budget is exhausted", () => {
   const pair = new Pair();
   const id = pair.open(1_024);
   const large = new CommandBatch(64, COMMAND_BYTES_MAX);
@@ -350,7 +347,7 @@ test("a session remembers the same answers on a member whose results have no mor
   assert.equal(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value.length, 4_000);
 });
 
-test("a command that was refused for missing space is refused again when it arrives again", () => {
+test("a command rejected for lack of space is rejected again on retry", () => {
   const pair = new Pair();
   const id = pair.open();
   const written = numbered(id, 1, (batch) => {
@@ -369,7 +366,7 @@ test("a command that was refused for missing space is refused again when it arri
   assert.equal(pair.asked.revision, 1);
 });
 
-test("a session's command of any bytes gets an answer, and members agree on it", () => {
+test("arbitrary bytes in a session's command get a response that members agree on", () => {
   fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.nat(200), fc.nat(255)), { maxLength: 6 }),
@@ -394,7 +391,7 @@ test("a session's command of any bytes gets an answer, and members agree on it",
   );
 });
 
-test("a stream with damaged or missing sessions is refused", () => {
+test("a stream with corrupt or missing sessions is rejected", () => {
   const pair = new Pair();
   const id = pair.open(16);
   for (let sequence = 1; sequence < 6; sequence++) pair.once(id, sequence, (batch) => increment(batch, `${sequence}`));
@@ -407,7 +404,7 @@ test("a stream with damaged or missing sessions is refused", () => {
   }
 });
 
-test("sessions without a valid checksum are refused, or make a state that can be read and written", () => {
+test("sessions without a valid checksum are either rejected or yield a usable state", () => {
   const pair = new Pair();
   const id = pair.open(16);
   pair.open(4);
@@ -416,7 +413,7 @@ test("sessions without a valid checksum are refused, or make a state that can be
   const parts: number[] = [];
   for (let slice = reading.read(1_000); slice !== undefined; slice = reading.read(1_000)) parts.push(...slice);
   reading.cancel();
-  // The stream has no records, so it must name a revision at which there are none.
+  // The stream has no records, so it must specify a revision that has none.
   const preamble = Uint8Array.from(parts);
   new DataView(preamble.buffer).setFloat64(8, 1, true);
   new DataView(preamble.buffer).setFloat64(16, 0, true);
@@ -445,7 +442,7 @@ test("sessions without a valid checksum are refused, or make a state that can be
   assert(restoredAnyway > 0);
 });
 
-test("from level 2 on, clients that take all the sessions they can get leave room for those of members", () => {
+test("from level 2 on, clients cannot exhaust the sessions reserved for members", () => {
   for (const [featureLevel, window] of [1, 2].flatMap((level) => [[level, 1] as const, [level, 2_048] as const])) {
     const machine = new KvMachine({ table: createSimpleTable() });
     const opens = (owner: "client" | "member"): boolean => {

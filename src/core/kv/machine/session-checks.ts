@@ -1,7 +1,7 @@
 /**
- * Decides for a command of a session whether the machine applies it, and what the session
- * remembers of its result. A command that is applied in slices counts as under way until the
- * machine begins the next one.
+ * Deduplicates session commands: decides whether the state machine applies a command, and how much
+ * of its result the session caches. A command applied in slices is in progress until the machine
+ * starts the next one.
  */
 import { FLAG_RESULT_CUT, RESULT_HEADER_BYTES, type ResultWriter } from "../results/result.ts";
 import type { BatchSession } from "../../batch.ts";
@@ -18,18 +18,15 @@ import {
   type SessionTable,
 } from "../state/session-table.ts";
 
-/**
- * The flag of a result that says how the command ended. The other flags describe the bytes of the
- * answer.
- */
+/** The result flag that carries the command's outcome. The other flags describe the result's body. */
 const ENDED_FLAGS = 2;
 /** The command belongs to no session. */
 const SESSION_NONE = -1;
 const NO_BODY = new Uint8Array(0);
 
-/** Handles the commands of sessions. Each machine has one such object. */
+/** Handles session commands. One per state machine. */
 export class SessionApplying {
-  /** It is true while a command of a session is applied and its result is to be remembered. */
+  /** Whether a session command is being applied and its result must be cached. */
   isUnderWay = false;
   #isPlain = false;
   #isWanted = false;
@@ -45,8 +42,8 @@ export class SessionApplying {
   }
 
   /**
-   * Begins an entry. `batch` has the session numbers of its commands. `isWanted` is true if
-   * somebody waits for the results.
+   * Starts an entry. `batch` holds the session and sequence numbers of its commands, and `isWanted`
+   * is whether a caller is waiting for the results.
    */
   beginEntry(batch: BatchSession | undefined, clockMs: number, isWanted: boolean): void {
     this.#batch = batch;
@@ -57,11 +54,11 @@ export class SessionApplying {
   }
 
   /**
-   * Decides whether a command is applied. Returns true if it is. Returns false if it is not; then
-   * it is answered here if somebody waits.
+   * Returns whether the command should be applied. If not, its result is written here, provided
+   * that a caller is waiting.
    *
-   * `place` is the command's position in its batch. `isPlain` is true if only the revision of the
-   * result has to be remembered, unless the command is refused.
+   * `place` is the command's position in its batch. `isPlain` means that only the result's revision
+   * needs to be cached, unless the command is rejected.
    */
   begin(command: CommandReader, place: number, isPlain: boolean, revision: number): boolean {
     const table = this.#table;
@@ -80,12 +77,12 @@ export class SessionApplying {
     return false;
   }
 
-  /** Ends the present command and stores its result in the session. */
+  /** Finishes the current command and caches its result in the session. */
   end(op: number, revision: number): void {
     const table = this.#table;
     const results = this.#results;
     this.isUnderWay = false;
-    // A refusal has more bytes than a plain result, so the length tells them apart.
+    // A rejection is larger than a plain result, so the length distinguishes them.
     if (this.#isPlain && results.answerBytes <= RESULT_HEADER_BYTES) {
       table.rememberRevision(op, revision);
       return;
@@ -104,8 +101,7 @@ export class SessionApplying {
     const table = this.#table;
     const batch = this.#batch;
     if (batch === undefined || command.op === OP_SESSION_OPEN || command.op === OP_SESSION_CLOSE) return SESSION_NONE;
-    // The first command of a batch has checked the session. The further ones need only their own
-    // number checked.
+    // The first command of a batch validated the session. The rest need only a sequence check.
     if (this.#isBatchBegun && table.isLast(batch.high, batch.low)) return table.beginNext(batch.sequence + place);
     const verdict = table.begin(place === 0 ? batch : { ...batch, sequence: batch.sequence + place }, this.#clockMs);
     this.#isBatchBegun = verdict !== SESSION_GONE && verdict !== SESSION_MALFORMED;

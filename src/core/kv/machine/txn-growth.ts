@@ -1,7 +1,7 @@
 /**
- * Judges a transaction by the limits of users and prefixes, before anything is written. It counts by
- * net growth, so a transaction may replace keys of a prefix that is full. The keys that it deletes are
- * looked at only until they have made enough room.
+ * Checks a transaction against user and prefix limits before anything is written. Only net growth
+ * counts, so a transaction may replace keys under a prefix that is full. Deleted keys are scanned
+ * only until they free enough capacity.
  */
 import type { KeyInterval } from "../../bytes.ts";
 import { boundsOf, type Span } from "../accounts/grants.ts";
@@ -10,26 +10,23 @@ import type { LimitExcess } from "../refusals.ts";
 import { excessOf, grow, holdsFor, SpanWalk, type Amount, type LimitTally } from "../state/limit-tallies.ts";
 import type { RevisionedData } from "../state/state.ts";
 
-/** Call put() and delete() for the operations of the path, then step() until `isDone` is true. */
+/** Call put() and delete() for each operation on the chosen path, then step() until `isDone`. */
 export class TxnGrowth {
   isDone = false;
   readonly #data: RevisionedData;
   readonly #user: string | undefined;
-  /**
-   * Holds the growth of each tally. From the first step on, it has only the tallies that grow too
-   * much.
-   */
+  /** The growth of each tally. After the first step, only tallies that would exceed their limit remain. */
   readonly #growths = new Map<LimitTally, Amount>();
   readonly #deleted: (Uint8Array | KeyInterval)[] = [];
   #walk: SpanWalk | undefined = undefined;
 
-  /** `user` is undefined if no account writes. */
+  /** `user` is undefined unless the writer is a user in the auth store. */
   constructor(data: RevisionedData, user: string | undefined) {
     this.#data = data;
     this.#user = user;
   }
 
-  /** A path writes no key twice, so each put is compared with the data before the transaction. */
+  /** A path never writes a key twice, so each put is measured against the data before the transaction. */
   put({ key, value, ignoreValue }: TxnPut): void {
     if (ignoreValue) return;
     const { keys, bytes } = this.#data.growthOf(key, value.length);
@@ -45,7 +42,7 @@ export class TxnGrowth {
     this.#deleted.push(where);
   }
 
-  /** Looks at up to `budget` keys, and returns what is left of the budget. */
+  /** Scans up to `budget` keys and returns the remaining budget. */
   step(budget: number): number {
     const { table, tallies } = this.#data;
     const growths = this.#growths;
@@ -67,7 +64,7 @@ export class TxnGrowth {
     return left;
   }
 
-  /** Returns why the transaction is refused. It is valid once `isDone` is true. */
+  /** Returns the limit that the transaction would exceed, if any. Valid once `isDone` is true. */
   excess(): LimitExcess | undefined {
     const [first] = [...this.#growths].toSorted(([one], [other]) => one.limit.slot - other.limit.slot);
     return first && excessOf(...first);

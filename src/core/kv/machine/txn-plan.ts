@@ -1,7 +1,7 @@
 /**
- * Finds out which branches a transaction takes. It evaluates the comparisons in slices, as of one
- * revision. Nested transactions are decided by the same state, the one before the transaction, and
- * only on the path that is taken.
+ * Determines which branches a transaction takes by evaluating its comparisons in slices, at a
+ * single revision. Nested transactions are evaluated only along the chosen path, and against the
+ * same state: the one before the transaction.
  */
 import { compareBytes, sharedBytes } from "../../bytes.ts";
 import { leaseHigh, leaseLow } from "../table/lease-id.ts";
@@ -28,27 +28,25 @@ const NO_PLANS: readonly PlannedTxn[] = [];
 export class TxnPlanning {
   readonly root: PlannedTxn;
   /**
-   * The number of keys in intervals that were looked at, plus the cost of comparing their values.
-   * It is equal on all members if `isAlone` is true.
+   * The number of keys scanned in intervals, plus the cost of comparing their values. Identical on
+   * all members if `isAlone` is true.
    */
   keys = 0;
   readonly #table: Table;
   readonly #revision: number;
   readonly #isAlone: boolean;
-  /** The transactions that are not decided yet. The last one is being evaluated. */
+  /** Stack of undecided transactions. The last one is being evaluated. */
   readonly #waiting: PlannedTxn[];
   #at = 0;
-  /**
-   * Set while the comparison at `#at` is about an interval and only a part of it was looked at.
-   */
+  /** Set while the comparison at `#at` is partway through scanning an interval. */
   #cursor: TableCursor | undefined = undefined;
   #cursorFound = false;
-  /** The number of value bytes that the last comparison looked at. */
+  /** The number of value bytes that the last comparison examined. */
   #compared = 0;
 
   /**
-   * `isAlone` means that nothing is written while the plan is made. The newest records are then
-   * those of the revision.
+   * `isAlone` means that nothing is written during planning, so the newest records are the ones at
+   * `revision`.
    */
   constructor(table: Table, txn: TxnCommand, { revision, isAlone }: { readonly revision: number; readonly isAlone: boolean }) {
     this.#table = table;
@@ -62,7 +60,7 @@ export class TxnPlanning {
     return this.#waiting.length === 0;
   }
 
-  /** Looks at up to `budget` keys and comparisons. Returns what is left of the budget. */
+  /** Processes up to `budget` keys and comparisons, and returns the remaining budget. */
   step(budgetBefore: number): number {
     let budget = budgetBefore;
     while (budget > 0 && this.#waiting.length > 0) {
@@ -101,10 +99,7 @@ export class TxnPlanning {
     if (nested !== undefined) current.nested = nested;
   }
 
-  /**
-   * Evaluates a comparison. Returns undefined if it has looked at one key of an interval and there
-   * may be more.
-   */
+  /** Evaluates a comparison. Returns undefined if it checked one key of an interval and more may follow. */
   #evaluate(compare: TxnCompare): boolean | undefined {
     const table = this.#table;
     if (isOneKey(compare.where)) return this.#holds(compare, this.#asOf(table.find(compare.where)));
@@ -113,7 +108,7 @@ export class TxnPlanning {
       this.#cursorFound = false;
     }
     const newest = this.#cursor.next();
-    // An interval without a key is compared like a single key that does not exist.
+    // An interval with no keys compares like a single missing key.
     if (newest === 0) return this.#cursorFound || this.#holds(compare, 0);
     const ref = this.#asOf(newest);
     if (ref === 0) return undefined;
@@ -167,7 +162,7 @@ function isSo(result: CompareResult, difference: number): boolean {
   }
 }
 
-/** Compares ids as signed 64-bit numbers. No lease counts as 0. */
+/** Compares IDs as signed 64-bit integers, treating "no lease" as 0. */
 function compareLeases(left: string | undefined, right: string | undefined): number {
   const high = (id: string | undefined): number => (id === undefined ? 0 : leaseHigh(id.padStart(16, "0")) | 0);
   const low = (id: string | undefined): number => (id === undefined ? 0 : leaseLow(id.padStart(16, "0")));

@@ -19,7 +19,7 @@ function everything(revision: number): RangeRequest {
   };
 }
 
-test("a read-only transaction can read its past revisions to the end, even if they are compacted meanwhile", () => {
+test("a read-only transaction finishes reading past revisions that are compacted concurrently", () => {
   const machine = newMachine();
   for (const value of ["first", "second"])
     for (let i = 0; i < 20; i++) apply(machine, (batch) => batch.put(text(`key ${i}`), text(value)));

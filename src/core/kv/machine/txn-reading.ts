@@ -1,7 +1,6 @@
 /**
- * A transaction that only reads. It does not go through the log. It pins one revision and reads it
- * in slices while other writes continue. The result has the same encoding as that of a transaction
- * in the log.
+ * A read-only transaction, which bypasses the log. It pins one revision and reads it in slices
+ * while writes continue. Its result has the same encoding as that of a logged transaction.
  */
 import { assert } from "../../assert.ts";
 import type { Pin } from "../table/pins.ts";
@@ -11,10 +10,7 @@ import { ResultWriter } from "../results/result.ts";
 import type { TxnCommand } from "../commands/txn-command.ts";
 import { TxnRun, type TxnGround } from "./txn.ts";
 
-/**
- * KvMachine.readTxn() makes this object. Call step() until it returns true, then result(). Or call
- * cancel().
- */
+/** Created by KvMachine.readTxn(). Call step() until it returns true and then result(), or cancel(). */
 export class TxnReading {
   readonly #results: ResultWriter;
   readonly #run: TxnRun | undefined;
@@ -23,8 +19,8 @@ export class TxnReading {
   #isDone = false;
 
   /**
-   * `ground` has no place for the answers, because this object makes it. `pin` holds the revision
-   * and is released at the end.
+   * `ground` omits the result buffer, which this object creates. `pin` holds the revision and is
+   * released on completion.
    */
   constructor(
     ground: Omit<TxnGround, "answers" | "answersEnd">,
@@ -44,10 +40,7 @@ export class TxnReading {
     this.#run = new TxnRun({ ...ground, answers, answersEnd: answerBytesMax }, txn);
   }
 
-  /**
-   * Looks at up to `recordsMax` comparisons, operations and keys. Returns true when the result is
-   * ready.
-   */
+  /** Processes up to `recordsMax` comparisons, operations and keys. Returns true when the result is ready. */
   step(recordsMax: number): boolean {
     const run = this.#run;
     if (this.#isDone || run === undefined) return true;
@@ -65,13 +58,12 @@ export class TxnReading {
     return true;
   }
 
-  /** Returns the result in the form that ResultReader reads. */
+  /** Returns the result, encoded for ResultReader. */
   result(): Uint8Array<ArrayBuffer> | ReadRefused {
     assert(this.#isDone, "a transaction is read to its end before its result is taken");
     return this.#refused ?? this.#results.take();
   }
 
-  /** Ends the transaction early. */
   cancel(): void {
     this.#run?.cancel();
     this.#pin?.release();

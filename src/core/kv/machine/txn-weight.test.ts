@@ -14,7 +14,7 @@ import { KvMachine } from "./machine.ts";
 import { TxnWeight } from "./txn-weight.ts";
 
 const KEYS = 30_000;
-/** This many ranges over all keys are too many for one transaction. */
+/** Enough full-keyspace ranges to exceed the limit for one transaction. */
 const RANGES = Math.ceil(TXN_KEYS_MAX / KEYS) + 1;
 const ALL = intervalOf("k", "l");
 
@@ -54,7 +54,7 @@ const range = (request: Partial<RangeRequest>): RangeRequest => ({
   ...request,
 });
 
-/** Makes a transaction that writes one key and reads `count` ranges. */
+/** Creates a transaction that writes one key and reads `count` ranges. */
 const writing = (count: number, request: RangeRequest): Uint8Array =>
   packTxn(
     {
@@ -77,7 +77,7 @@ const writing = (count: number, request: RangeRequest): Uint8Array =>
     10_000,
   ).slice();
 
-test("a writing transaction that would look at too many keys is refused as a whole on every member", () => {
+test("every member rejects a write transaction that would scan too many keys", () => {
   const machine = create(KEYS);
   const { revision } = machine;
   const compare: TxnCommand["compare"][number] = {
@@ -106,7 +106,7 @@ test("a writing transaction that would look at too many keys is refused as a who
   }
 });
 
-test("single keys, counts, short ranges and one range of all keys are allowed, however many keys there are", () => {
+test("single keys, counts, short ranges and one full range are allowed regardless of key count", () => {
   const machine = create(KEYS);
   for (const [count, request] of [
     [2_000, range({ countOnly: true })],
@@ -121,7 +121,7 @@ test("single keys, counts, short ranges and one range of all keys are allowed, h
   }
 });
 
-test("members compute the same weight, whether or not they have freed compacted deletions", () => {
+test("members compute the same weight whether or not they have freed compacted tombstones", () => {
   const machine = create(1_000);
   apply(machine, (batch) => batch.deleteRange(intervalOf("k1", "k5")));
   apply(machine, (batch) => batch.deleteRange(intervalOf("k7", "k8")));

@@ -1,10 +1,9 @@
 /**
- * Computes how many keys the ranges of a transaction will look at. This is known before anything
- * is written, so that a transaction that would delay all others for too long is refused as a
- * whole.
+ * Computes how many keys a transaction's ranges will scan. This is known before anything is
+ * written, so a transaction that would block other writes for too long is rejected as a whole.
  *
- * Every member computes the same number. That includes members that will not read the ranges
- * because nobody there waits for the answers.
+ * Every member computes the same number, including members that will skip the ranges because no
+ * local caller is waiting for the results.
  */
 import type { RangeRequest } from "../commands/range-request.ts";
 import { TXN_KEYS_MAX } from "../limits.ts";
@@ -12,29 +11,23 @@ import { isFiltered } from "../reads/range.ts";
 import type { RevisionedData } from "../state/state.ts";
 import type { TableCursor } from "../table/table.ts";
 
-/**
- * Sorting by value compares values. Comparing this many bytes (2 ** 10) costs about as much as one
- * further key.
- */
+/** When sorting by value, comparing this many bytes (2 ** 10) costs about as much as one more key. */
 const COMPARED_BYTES_A_KEY_LOG2 = 10;
-/**
- * Sorting by a number is cheap: one comparison costs a quarter (2 ** -2) of what it costs to reach
- * the next key.
- */
+/** Sorting by a number is cheap: a comparison costs a quarter (2 ** -2) of advancing to the next key. */
 const NUMBERS_A_KEY_LOG2 = 2;
 
-/** Call add() with a range, then step() until `isDone` is true. Then add the next range. */
+/** For each range, call add() and then step() until `isDone` is true. */
 export class TxnWeight {
   /** The weight of all ranges so far. */
   keys = 0;
   readonly #data: RevisionedData;
   readonly #revision: number;
-  /** Set if the keys of the present range have to be looked at one by one. */
+  /** Set if the keys of the current range must be scanned individually. */
   #walk: TableCursor | undefined = undefined;
   #walkRevision = 0;
   #factor = 1;
 
-  /** `revision` is the one that the transaction begins with, which is the newest. */
+  /** `revision` is the revision at which the transaction starts, which is the latest. */
   constructor(data: RevisionedData, revision: number) {
     this.#data = data;
     this.#revision = revision;
@@ -54,8 +47,7 @@ export class TxnWeight {
     const kept = limit === 0 ? live : Math.min(limit, live);
     const comparisons = sortBy === "key" || countOnly ? 0 : 32 - Math.clz32(kept);
     this.#factor = 1 + (sortBy === "value" ? comparisons : comparisons >>> NUMBERS_A_KEY_LOG2);
-    // Each value counts for one key at least. A range that is too large by that alone is not
-    // walked.
+    // Each value costs at least one key, so skip the scan if that alone exceeds the limit.
     const isTooLarge = !isPast && this.keys + this.#factor * live > TXN_KEYS_MAX;
     if (isPast || (sortBy === "value" && !isTooLarge)) {
       this.#walk = table.cursor(interval, "ascending");
@@ -63,7 +55,7 @@ export class TxnWeight {
     } else this.keys += this.#factor * (sortBy === "key" && !isFiltered(request) ? kept : live);
   }
 
-  /** Looks at up to `budget` keys and returns what is left of the budget. */
+  /** Scans up to `budget` keys and returns the remaining budget. */
   step(budget: number): number {
     const { table, ledger } = this.#data;
     const walk = this.#walk;
@@ -73,7 +65,7 @@ export class TxnWeight {
         this.#walk = undefined;
         return left - 1;
       }
-      // Compacted deletions are not counted, because some members may have freed them already.
+      // Skip compacted tombstones, because some members may already have freed them.
       if (table.version(newest) === 0 && table.revision(newest) <= ledger.compactRevision) continue;
       const ref = table.asOf(newest, this.#walkRevision);
       const comparedBytes = ref === 0 ? 0 : table.valueBytes(ref);

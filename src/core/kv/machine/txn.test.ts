@@ -80,7 +80,7 @@ const compare = (where: string | [string, string | undefined], parts: Partial<Tx
   ...parts,
 });
 
-/** Returns the answers as text: kind, revision, number and key-values. */
+/** Formats the responses as text: kind, revision, number and key-values. */
 function answers(reader: ResultReader): string[] {
   const read = reader.answers();
   const walk = (count: number): string[] => {
@@ -108,7 +108,7 @@ function refusedAs(parts: Partial<TxnCommand>, opsMax?: number): RefusalCode | u
   }
 }
 
-test("a transaction makes one revision, its events in the order of its operations; one that changes nothing makes none", () => {
+test("a transaction creates one revision with events in operation order, or none if it changes nothing", () => {
   const machine = create();
   const result = run(machine, { success: [put("b", "1"), put("a", "2"), drop("missing"), put("c", "3")] });
   assert.equal(result.succeeded, true);
@@ -122,7 +122,7 @@ test("a transaction makes one revision, its events in the order of its operation
   assert.deepEqual([empty.succeeded, empty.revision, answers(empty)], [true, 2, []]);
 });
 
-test("answers before the first change have the old revision, and later ones the new revision", () => {
+test("responses before the first change carry the old revision, and later ones the new", () => {
   const machine = create();
   run(machine, { success: [put("a", "0")] });
   const result = run(machine, {
@@ -156,7 +156,7 @@ test("version, revisions, value and lease can each be compared in four ways", ()
     [{ target: "lease", lease: "7" }, "equal"],
     [{ target: "lease", lease: "8" }, "not less"],
     [{ target: "lease", lease: undefined }, "not greater"],
-    // Ids are compared as signed 64-bit numbers, so this one is negative.
+    // IDs are compared as signed 64-bit integers, so this one is negative.
     [{ target: "lease", lease: "8000000000000000" }, "not greater"],
   ];
   for (const [parts, holding] of cases) {
@@ -167,7 +167,7 @@ test("version, revisions, value and lease can each be compared in four ways", ()
   }
 });
 
-test("a missing key has version, revisions and lease 0, and no comparison of its value holds", () => {
+test("a missing key has zero version, revisions and lease, and fails every value comparison", () => {
   const machine = create();
   for (const target of ["version", "createRevision", "modRevision", "lease"] as const) {
     assert.equal(run(machine, { compare: [compare("a", { target })] }).succeeded, true, target);
@@ -183,7 +183,7 @@ test("a missing key has version, revisions and lease 0, and no comparison of its
   }
 });
 
-test("a comparison of a range must hold for each of its keys, and an empty range counts as a missing key", () => {
+test("a range comparison must hold for every key, and an empty range counts as a missing key", () => {
   const machine = create();
   run(machine, { success: [put("a", "1"), put("b", "1"), put("c", "2")] });
   run(machine, { success: [drop("b")] });
@@ -246,7 +246,7 @@ test("everything on the path is checked before anything is written", () => {
   assert.equal(run(machine, { success: [put("b", "", { lease: "99" })] }).refusal?.lease, "0000000000000099");
 });
 
-test("a range in a transaction can read a past revision, and a range of the present sees the transaction's own writes", () => {
+test("a range in a transaction can read a past revision, and a current range sees the transaction's own writes", () => {
   const machine = create();
   run(machine, { success: [put("a", "1"), put("b", "1")] });
   const result = run(machine, {
@@ -295,7 +295,7 @@ test("a put can keep the key's value or its lease, both inside and outside a tra
   assert.equal(refusal?.code, "keyNotFound");
 });
 
-test("a put's lease survives a transaction that removes its last key and gives it another one", () => {
+test("a put's lease survives a transaction that removes its last key and attaches another", () => {
   const machine = create();
   apply(machine, (batch) => batch.put(bytesOf("a"), bytesOf("1"), { ttlMs: 50 }));
   const lease = machine.table.lease(machine.table.find(bytesOf("a")))!;
@@ -343,7 +343,7 @@ describe("a key is written at most once on a path", () => {
   }
 });
 
-test("the longest of the three lists is bounded, and a nested transaction gets what its parent leaves of the bound", () => {
+test("the longest of the three lists is limited, and a nested transaction gets its parent's remaining budget", () => {
   const puts = (count: number, from = 0): TxnCommandOp[] => Array.from({ length: count }, (_, i) => put(`k${from + i}`));
   assert.equal(refusedAs({ success: puts(128) }), undefined);
   assert.equal(refusedAs({ success: puts(129) }), "txnOps");
@@ -358,7 +358,7 @@ test("the longest of the three lists is bounded, and a nested transaction gets w
   assert.equal(refusedAs({ success: [nested({ success: [deep] })] }), "txnDepth");
 });
 
-test("every key, interval, value, lease and number is checked, in whichever branch", () => {
+test("every key, interval, value, lease and number is validated in both branches", () => {
   const long = "k".repeat(32_769);
   const cases: [Partial<TxnCommand>, RefusalCode][] = [
     [{ compare: [compare("", {})] }, "keyBytes"],
@@ -383,7 +383,7 @@ test("every key, interval, value, lease and number is checked, in whichever bran
   for (const [parts, code] of cases) assert.equal(refusedAs(parts), code, JSON.stringify(parts).slice(0, 80));
 });
 
-test("a packed transaction is unpacked unchanged", () => {
+test("a transaction round-trips through packing", () => {
   const txn = txnOf({
     compare: [
       compare("a", { target: "value", result: "less", value: bytesOf("v") }),
@@ -410,7 +410,7 @@ test("a packed transaction is unpacked unchanged", () => {
   assert.deepEqual(plain(readTxn(packTxn(txn).slice())), plain(txn));
 });
 
-test("a transaction runs once, whatever the slices, and readers see it either as a whole or not at all", () => {
+test("a transaction runs once regardless of slicing, and is atomic to readers", () => {
   for (const slice of [1, 2, 3, 7]) {
     const machine = create();
     run(machine, { success: Array.from({ length: 9 }, (_, i) => put(`k${i}`, "old")) });
@@ -446,7 +446,7 @@ test("a transaction runs once, whatever the slices, and readers see it either as
   }
 });
 
-test("answers above the bound of a result are left out and the result says so, but the transaction is applied", async () => {
+test("responses beyond the result size limit are omitted and flagged, but the transaction is applied", async () => {
   const opened = await openPrivates();
   class SmallResults extends opened.KvMachine {
     constructor() {
@@ -467,7 +467,7 @@ test("answers above the bound of a result are left out and the result says so, b
   }
 });
 
-describe("a transaction that only reads", () => {
+describe("a read-only transaction", () => {
   const read = (
     machine: KvMachine,
     parts: Partial<TxnCommand>,
@@ -483,7 +483,7 @@ describe("a transaction that only reads", () => {
     return reader;
   };
 
-  test("reads one revision, whatever is written meanwhile", () => {
+  test("reads one revision despite concurrent writes", () => {
     const machine = create();
     run(machine, { success: [put("a", "1"), put("b", "1")] });
     const result = read(
@@ -502,7 +502,7 @@ describe("a transaction that only reads", () => {
     assert.deepEqual(answers(result), ["get 2 1 [a=1@2]", "range 2 2 [a=1@2, b=1@2]", "range 2 2 []"]);
   });
 
-  test("is refused if a revision cannot be read, and writes nothing", () => {
+  test("is rejected if a revision is unreadable, and writes nothing", () => {
     const machine = create();
     assert.deepEqual(read(machine, { success: [range("", undefined, { revision: 9 })] }), { refused: "future", revision: 1 });
     assert.equal(machine.readTxn(packTxn(txnOf({ success: [put("a")] })).slice()), "unsupported");
@@ -510,7 +510,7 @@ describe("a transaction that only reads", () => {
     assert.equal(machine.readTxn(bytesOf("nonsense")), "malformed");
   });
 
-  test("releases its pin when it is cancelled", () => {
+  test("releases its pin when canceled", () => {
     const machine = create({ revisionsMax: 1, bytesMax: 1_000_000 });
     run(machine, { success: [put("a")] });
     const reading = machine.readTxn(packTxn(txnOf({ success: [range("", undefined)] })).slice());
@@ -525,7 +525,7 @@ describe("a transaction that only reads", () => {
   });
 });
 
-test("a transaction with changed bytes is applied without harm and with the same result on all members, whatever their slices", () => {
+test("a corrupted transaction is applied safely and identically on all members, regardless of slicing", () => {
   const change = fc.record({
     at: fc.nat(10_000),
     to: fc.oneof(fc.constantFrom(0, 1, 2, 4, 8, 16, 64, 255), fc.integer({ min: 0, max: 255 })),
@@ -549,7 +549,7 @@ test("a transaction with changed bytes is applied without harm and with the same
   );
 });
 
-test("bytes that are not a transaction are refused", () => {
+test("bytes that are not a transaction are rejected", () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), (bytes) => {
       const txn = readTxn(bytes);
@@ -579,7 +579,7 @@ describe("compaction", () => {
     assert.deepEqual([readable(machine, 3), readable(machine, 4)], [false, true]);
   });
 
-  test("is refused for a future revision, or one that is already compacted, with the revision that is possible", () => {
+  test("is rejected for a future or already compacted revision, and reports the valid one", () => {
     const machine = create();
     for (let i = 0; i < 5; i++) run(machine, { success: [put("a", String(i))] });
     assert.deepEqual(compact(machine, 7).refusal, { code: "future", max: 6, lease: undefined });
@@ -612,7 +612,7 @@ describe("compaction", () => {
     assert.deepEqual(kinds, ["events 3", "events 4"]);
   });
 
-  test("uses new bounds as soon as they are set", () => {
+  test("applies new limits immediately", () => {
     const machine = create({ revisionsMax: 1_000, bytesMax: 1_000_000 });
     for (let i = 0; i < 9; i++) run(machine, { success: [put("a", String(i))] });
     assert.equal(machine.readableFrom, 1);

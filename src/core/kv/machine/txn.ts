@@ -1,13 +1,12 @@
 /**
- * Runs one transaction, in slices. First its comparisons decide the path (txn-plan.ts). Then
- * everything that the path needs is checked. Only then is anything written. So a transaction is
- * either refused as a whole or done as a whole. Readers see its changes only when the machine
- * publishes its revision.
+ * Executes one transaction in slices. Its comparisons first select the path (txn-plan.ts), then
+ * every precondition on that path is checked, and only then is anything written. A transaction is
+ * therefore either rejected or applied as a whole. Readers see its changes only once the state
+ * machine publishes its revision.
  *
- * All writes have one revision, and their events are in the order of the operations. Reads see the
- * earlier writes of the same transaction. If nobody on this member waits for the answers, nothing
- * is read. Transactions that only read run outside the log with the same code, as of a revision
- * that they pin.
+ * All writes share one revision, and their events follow the order of the operations. Reads see the
+ * transaction's own earlier writes, and are skipped if no caller on this member is waiting for the
+ * results. Read-only transactions run the same code outside the log, at a revision that they pin.
  */
 import type { ByteWriter } from "../../bytes.ts";
 import { LEASES_MAX, TXN_KEYS_MAX } from "../limits.ts";
@@ -37,42 +36,39 @@ import { TxnPlanning, type PlannedTxn } from "./txn-plan.ts";
 import { TxnWeight } from "./txn-weight.ts";
 import { ANSWER_MORE, ANSWER_SUCCEEDED, closeAnswer, openAnswer } from "../results/txn-result.ts";
 
-/** A transaction runs on these data. */
+/** The context that a transaction runs in. */
 export interface TxnGround {
   readonly data: RevisionedData;
   readonly pins: Pins;
-  /** The revision of the data at the beginning. */
+  /** The store's revision when the transaction starts. */
   readonly revision: number;
-  /** The first revision that a range may ask for. */
+  /** The oldest revision that a range may request. */
   readonly readableFrom: number;
-  /** The reading of the lease clock. */
+  /** The lease clock reading. */
   readonly clockMs: number;
-  /**
-   * The place of the transaction in the log. The leases that puts with a time to live make get
-   * their ids from it.
-   */
+  /** The transaction's position in the log, from which the lease IDs for puts with a TTL are derived. */
   readonly index: number;
   readonly command: number;
   /** Those leases count for this caller. */
   readonly caller?: Caller | undefined;
-  /** The bound on the values that the puts keep, together. */
+  /** Limit on the total size of the values that the puts keep. */
   readonly keptBytesMax: number;
   /**
-   * Where the answers are packed, and how long that buffer may become. `answers` is undefined if
-   * nobody waits for them.
+   * The buffer for the results, and the length that it may grow to. `answers` is undefined if no
+   * caller is waiting.
    */
   readonly answers: ByteWriter | undefined;
   readonly answersEnd: number;
   /** Long values that would end behind this offset are omitted. Default: none is. */
   readonly inlineEnd?: number | undefined;
   /**
-   * For a transaction that reads while others write: tells whether the table holds nothing newer
-   * than `revision` at this moment. It is undefined if nobody else writes.
+   * For a transaction that reads concurrently with writes, returns whether the table currently
+   * holds nothing newer than `revision`. Undefined if there are no concurrent writes.
    */
   readonly isNewest: (() => boolean) | undefined;
 }
 
-/** Why the transaction was refused. Nothing was written then. */
+/** Why the transaction was rejected. A rejected transaction writes nothing. */
 export interface TxnRefusal {
   readonly code: RefusalCode;
   /**
@@ -85,17 +81,14 @@ export interface TxnRefusal {
 }
 
 /**
- * A transaction that is being worked on, and the position of its next operation and next nested
- * transaction.
+ * A stack frame: a transaction in progress, with the positions of its next operation and next
+ * nested transaction.
  */
 interface OpenTxn {
   readonly plan: PlannedTxn;
   at: number;
   nested: number;
-  /**
-   * The position at which its answer begins. It is -1 for the outermost transaction, which has no
-   * answer of its own.
-   */
+  /** The offset of its result, or -1 for the outermost transaction, which has no result of its own. */
   answerAt: number;
 }
 
@@ -115,12 +108,12 @@ const COPIED_BYTES_A_RECORD_LOG2 = 12;
 /** Call step() until `isDone` is true. */
 export class TxnRun {
   refusal: TxnRefusal | undefined = undefined;
-  /** It is true if the transaction has written something and so makes a revision. */
+  /** Whether the transaction has written anything and therefore creates a revision. */
   changed = false;
-  /** It is true if the answers are longer than allowed. All of them are then left out. */
+  /** Whether the results exceeded the size limit, in which case all of them are omitted. */
   cut = false;
   omitsValues = false;
-  /** The bytes of values that the puts have kept. */
+  /** Total size of the values that the puts kept. */
   keptBytes = 0;
   readonly #ground: TxnGround;
   readonly #planning: TxnPlanning;
@@ -129,32 +122,32 @@ export class TxnRun {
   #phase: TxnPhase = "plan";
   #frames: OpenTxn[] = NO_FRAMES;
   /**
-   * An upper bound on what the puts add. If it would be too much, phase "room" computes the exact
-   * growth.
+   * An upper bound on what the puts add. If it exceeds capacity, the "room" phase computes the
+   * exact growth.
    */
   #keys = 0;
   #bytes = 0;
   #keeping = 0;
   #leases: LeaseTerms[] | undefined = undefined;
-  /** How many puts with a time to live the present phase has passed. */
+  /** The number of puts with a TTL seen so far in the current phase. */
   #ownLeases = 0;
   #nthLease = 0;
-  /** The extra cost of the present operation, in records. */
+  /** The extra cost of the current operation, in records. */
   #cost = 0;
   #deleting: TableCursor | undefined = undefined;
   #deleted = 0;
   #previous = 0;
   #reading: RangeReading | undefined = undefined;
   #answerAt = 0;
-  /** Made when a transaction in the log has its first range. */
+  /** Created at the first range of a logged transaction. */
   #weight: TxnWeight | undefined = undefined;
 
-  /** The first range that names a revision which cannot be read. */
+  /** The error for the first range that requests an unreadable revision. */
   #unreadable: { readonly code: "future" | "compacted"; readonly max: number } | undefined = undefined;
 
   readonly #growth: TxnGrowth | undefined;
 
-  /** `growth` is needed only while users or prefixes have limits of keys or bytes. */
+  /** `growth` is needed only if some user or prefix has a key or byte limit. */
   constructor(ground: TxnGround, txn: TxnCommand, growth?: TxnGrowth) {
     this.#growth = growth;
     this.#ground = ground;
@@ -167,27 +160,22 @@ export class TxnRun {
     return this.#phase === "done";
   }
 
-  /**
-   * Tells whether the comparisons of the outermost transaction held. It is valid once the path is
-   * known.
-   */
+  /** Whether the outermost transaction's comparisons held. Valid once the path is known. */
   get succeeded(): boolean {
     return this.#planning.root.succeeded;
   }
 
-  /** The revision of the data as the transaction sees it at this moment. */
+  /** The revision that the transaction currently sees. */
   get revision(): number {
     return this.#ground.revision + (this.changed ? 1 : 0);
   }
 
-  /** Tells whether the transaction is in the log. All later entries then wait until it is done. */
+  /** Whether the transaction is in the log, and thus blocks all later entries until it finishes. */
   get #holdsUpOthers(): boolean {
     return this.#ground.isNewest === undefined;
   }
 
-  /**
-   * Works on up to `budget` comparisons, operations and keys. Returns what is left of the budget.
-   */
+  /** Processes up to `budget` comparisons, operations and keys, and returns the remaining budget. */
   step(budgetBefore: number): number {
     let budget = budgetBefore;
     if (this.#phase === "plan") {
@@ -213,7 +201,7 @@ export class TxnRun {
     return budget;
   }
 
-  /** Ends the transaction early. This is allowed only before anything was written. */
+  /** Aborts the transaction. Allowed only before its first write. */
   cancel(): void {
     this.#reading?.cancel();
     this.#reading = undefined;
@@ -229,7 +217,7 @@ export class TxnRun {
     if (phase === "run") this.#answers?.u32(root.ops.length);
   }
 
-  /** Does the next operation of the path in the present phase, or begins the next phase. */
+  /** Runs the path's next operation in the current phase, or starts the next phase. */
   #operate(): void {
     const frame = this.#frames.at(-1)!;
     const op = frame.plan.ops[frame.at];
@@ -246,8 +234,8 @@ export class TxnRun {
   }
 
   /**
-   * Treats an increment as the put of its sum. Each phase finds the same sum, because no other
-   * operation of the path writes this key.
+   * Treats an increment as a put of the sum. Every phase computes the same sum, because no other
+   * operation on the path writes this key.
    */
   #increment({ key, by, lease, ttlMs }: TxnIncrement): void {
     const { data } = this.#ground;
@@ -326,8 +314,7 @@ export class TxnRun {
   #checkRange(request: RangeRequest): void {
     const ground = this.#ground;
     const revision = request.revision ?? ground.revision;
-    // The error is reported only after all puts are checked, because etcd reports errors of puts
-    // first.
+    // Defer the error until all puts have been checked, because etcd reports put errors first.
     if (revision > ground.revision) this.#unreadable ??= { code: "future", max: ground.revision };
     else if (revision < ground.readableFrom) this.#unreadable ??= { code: "compacted", max: ground.readableFrom };
     else if (this.#holdsUpOthers) {
@@ -344,7 +331,7 @@ export class TxnRun {
     if (op.ignoreValue || op.ignoreLease) {
       const ref = data.live(op.key);
       if (ref === 0) return this.#refuse("keyNotFound");
-      // The put counts as if it added the whole value. Phase "room" corrects this if necessary.
+      // Charge the whole value for now. The "room" phase corrects this if necessary.
       if (op.ignoreValue) {
         const kept = data.table.valueBytes(ref);
         this.#bytes += kept;
@@ -374,10 +361,7 @@ export class TxnRun {
     return quotaOf(this.#ground.data.accounts, this.#ground.caller, "leasesMax");
   }
 
-  /**
-   * Computes what the operation adds to the data. What the transaction's own deletions free is not
-   * subtracted.
-   */
+  /** Computes how much the operation grows the data, without crediting the transaction's own deletions. */
   #measure(op: TxnCommandOp): void {
     if (op.kind !== "put") return;
     const { data } = this.#ground;
@@ -412,12 +396,12 @@ export class TxnRun {
     this.#closeAnswer(0, 0);
   }
 
-  /** Returns the record that the put has replaced, or 0. */
+  /** Returns the record that the put replaced, or 0. */
   #write(op: TxnPut): RecordRef {
     const { data, revision, clockMs } = this.#ground;
     const { table, leases } = data;
     const before = op.ignoreValue || op.ignoreLease ? data.live(op.key) : 0;
-    // The value is copied, because a view would not be valid after the change.
+    // Copy the value, because the put would invalidate a view of it.
     const value = op.ignoreValue ? table.value(before).slice() : op.value;
     let lease = op.ignoreLease ? table.lease(before) : op.lease;
     if (op.lease !== undefined) this.#keepLease(op.lease);
@@ -448,9 +432,9 @@ export class TxnRun {
   }
 
   /**
-   * Restores the lease that a put names, if this transaction has ended it. A lease that a put made
-   * ends with its last key, and an earlier operation may have overwritten that key. The lease
-   * existed when the transaction began, so the put may use it.
+   * Reinstates the lease that a put refers to if this transaction removed it. A lease created by a
+   * put is removed with its last key, which an earlier operation may have overwritten. The put may
+   * still use the lease because it existed when the transaction started.
    */
   #keepLease(id: string): void {
     const { leases } = this.#ground.data;
@@ -496,7 +480,7 @@ export class TxnRun {
     return 0;
   }
 
-  /** Returns the operation that is under way. */
+  /** Returns the operation in progress. */
   #current(): TxnCommandOp {
     const frame = this.#frames.at(-1)!;
     return frame.plan.ops[frame.at - 1]!;
@@ -539,7 +523,7 @@ export class TxnRun {
     this.#answers!.raw(result.kvs);
     this.#previous = result.returned;
     this.#closeAnswer(result.more ? ANSWER_MORE : 0, result.count);
-    // The reading does not tell how much it has used of the budget, so all of it counts as used.
+    // The range read does not report how much of the budget it used, so assume all of it.
     return 0;
   }
 

@@ -38,7 +38,7 @@ const changes = fc.array(
   { maxLength: 40 },
 );
 
-test("members that applied the same entries have the same hash at each revision, whatever the slices, compactions and later writes", () => {
+test("members that applied the same entries have the same hash at each revision, despite slicing, compaction and later writes", () => {
   fc.assert(
     fc.property(changes, fc.integer({ min: 1, max: 7 }), (list, slice) => {
       const one = create().machine;
@@ -53,7 +53,7 @@ test("members that applied the same entries have the same hash at each revision,
         };
         for (const machine of [one, other]) if (change.kind !== "compact") apply(machine, build);
         if (change.kind === "compact") {
-          // Only one member compacts. The history that a member keeps is not part of the hash.
+          // Only one member compacts, because retained history is not part of the hash.
           apply(other, (batch) => batch.compact(Math.max(1, other.revision - change.by)));
           apply(one, () => undefined);
           while (!other.maintain(100));
@@ -114,7 +114,7 @@ test("the hash changes if one bit of one value changes in memory", () => {
   assert.notEqual(hashOf(machine), hash);
 });
 
-test("a hash pins its revision until it is read or cancelled", () => {
+test("a hash pins its revision until it is read or canceled", () => {
   const { machine } = create();
   for (let i = 0; i < 10; i++) apply(machine, (batch) => batch.put(bytesOf("k"), bytesOf(`${i}`)));
   const given = begin(machine, 3);

@@ -1,11 +1,10 @@
 /**
- * The hash of the key-value data as of one revision, computed in slices while writes continue.
- * Members that have applied that revision get the same hash, no matter how much history each still
- * holds.
+ * Hashes the key-value data at one revision, in slices, while writes continue. All members that
+ * have applied that revision get the same hash, however much history each retains.
  *
- * The hash covers each live key with its value, revisions, version and lease, in the order of the
- * keys. It covers neither leases without keys nor sessions. It finds members whose data differ by
- * accident, not data that someone has forged.
+ * The hash covers every live key with its value, revisions, version and lease, in key order. It
+ * does not cover sessions or leases without keys. It detects accidental divergence between members,
+ * not deliberate tampering.
  */
 import { ByteWriter } from "../../bytes.ts";
 import { crc32 } from "../../checksum.ts";
@@ -13,13 +12,10 @@ import { writeKv } from "../table/packed-kv.ts";
 import type { Pin } from "../table/pins.ts";
 import type { Table, TableCursor } from "../table/table.ts";
 
-/** The number of bytes that are gathered before the checksum is computed over them. */
+/** The number of bytes buffered before each checksum update. */
 const DIGEST_BYTES = 16_384;
 
-/**
- * KvMachine.hash() makes this object. Call step() until it returns true, then read `hash`. Or call
- * cancel().
- */
+/** Created by KvMachine.hash(). Call step() until it returns true and then read `hash`, or cancel(). */
 export class HashReading {
   readonly revision: number;
   readonly #table: Table;
@@ -28,7 +24,7 @@ export class HashReading {
   readonly #writer: ByteWriter = new ByteWriter(2 * DIGEST_BYTES);
   #crc = 0;
 
-  /** Begins the hash. The pin is released at the end. */
+  /** The pin is released on completion. */
   constructor(basis: { readonly table: Table; readonly revision: number; readonly pin: Pin }) {
     this.#table = basis.table;
     this.revision = basis.revision;
@@ -36,10 +32,7 @@ export class HashReading {
     this.#cursor = basis.table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending");
   }
 
-  /**
-   * Looks at up to `recordsMax` keys, or half a megabyte of them. Returns true when the hash is
-   * complete.
-   */
+  /** Hashes up to `recordsMax` keys or half a megabyte. Returns true when the hash is complete. */
   step(recordsMax: number): boolean {
     const table = this.#table;
     const writer = this.#writer;
@@ -62,12 +55,11 @@ export class HashReading {
     return false;
   }
 
-  /** The hash, a number of 32 bits. */
+  /** The 32-bit hash. */
   get hash(): number {
     return this.#crc;
   }
 
-  /** Ends the reading early. */
   cancel(): void {
     this.#pin.release();
   }

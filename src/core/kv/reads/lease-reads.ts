@@ -1,9 +1,9 @@
 /**
- * Reads of leases.
+ * Lease reads.
  *
- * LeaseReading reads one lease: its times at once, and its keys in slices, in the order of their
- * bytes. The keys are those of one pinned revision, whatever is written meanwhile. They are packed
- * one behind another, each as u32 keyBytes | key. LeaseListing sorts the ids of all leases.
+ * LeaseReading reads one lease: its TTL and deadline immediately, and its keys in slices, in byte
+ * order. The keys come from one pinned revision, regardless of concurrent writes, and are
+ * concatenated as u32 keyBytes | key. LeaseListing sorts the IDs of all leases.
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
@@ -14,19 +14,16 @@ import { ANSWER_BYTES_MAX } from "../limits.ts";
 import { SlicedSort } from "../table/sliced-sort.ts";
 import type { RecordRef, Table } from "../table/table.ts";
 
-/** A lease with its times and, if they were wanted, its keys. */
+/** A lease's TTL and deadline, and its keys if they were requested. */
 export interface LeaseAnswer {
   readonly ttlMs: number;
-  /** The time at which the lease ends, on the lease clock. */
+  /** When the lease expires, on the lease clock. */
   readonly dueMs: number;
   readonly keys: Uint8Array<ArrayBuffer>;
   readonly count: number;
 }
 
-/**
- * KvMachine.lease() makes this object. Call step() until it returns true, then result(). Or call
- * cancel().
- */
+/** Created by KvMachine.lease(). Call step() until it returns true and then result(), or cancel(). */
 export class LeaseReading {
   readonly #table: Table;
   readonly #keys: LeaseKeys;
@@ -42,11 +39,11 @@ export class LeaseReading {
   constructor(basis: {
     readonly table: Table;
     readonly leases: LeaseTable;
-    /** The id of a lease that exists. */
+    /** The ID of an existing lease. */
     readonly id: string;
     readonly withKeys: boolean;
     readonly revision: number;
-    /** Holds the revision. */
+    /** Pins the revision. */
     readonly pin: Pin;
     readonly bytesMax?: number;
   }) {
@@ -61,9 +58,7 @@ export class LeaseReading {
     this.#keys.gather();
   }
 
-  /**
-   * Works on up to `recordsMax` records and comparisons. Returns true when the result is ready.
-   */
+  /** Processes up to `recordsMax` records and comparisons. Returns true when the result is ready. */
   step(recordsMax: number): boolean {
     let budget = this.#done ? 0 : this.#keys.prepare(Math.max(1, recordsMax));
     while (budget-- > 0 && !this.#done) {
@@ -85,36 +80,32 @@ export class LeaseReading {
     return this.#done;
   }
 
-  /** Returns the lease, or "tooLarge" if its keys together are longer than an answer may be. */
+  /** Returns the lease, or "tooLarge" if its keys exceed the response size limit. */
   result(): LeaseAnswer | "tooLarge" {
     assert(this.#done, "a lease is read to its end before its result is taken");
     if (this.#tooLarge) return "tooLarge";
     return { ttlMs: this.#ttlMs, dueMs: this.#dueMs, keys: this.#writer.take(), count: this.#packed };
   }
 
-  /** Ends the reading early. */
   cancel(): void {
     this.#done = true;
     this.#pin.release();
   }
 }
 
-/** The ids of leases, each in two words of 32 bits. */
+/** Lease IDs, each split into two 32-bit words. */
 export interface LeaseIds {
   readonly count: number;
   readonly idHigh: Uint32Array;
   readonly idLow: Uint32Array;
 }
 
-/**
- * Sorts all leases, those that end first at the front. Call step() until it returns true, then
- * result().
- */
+/** Sorts all leases by deadline, earliest first. Call step() until it returns true, then result(). */
 export class LeaseListing {
   readonly #columns: LeaseColumns;
   readonly #sort: SlicedSort;
 
-  /** Takes over the columns: the caller must not change them. */
+  /** Takes ownership of the columns. The caller must not modify them. */
   constructor(columns: LeaseColumns) {
     const { count, idHigh, idLow, dueMs } = columns;
     this.#columns = columns;
@@ -140,14 +131,11 @@ export class LeaseListing {
     return sorted;
   }
 
-  /**
-   * Does nothing, because a listing holds no pin. It exists so that a listing can be used like a
-   * LeaseReading.
-   */
+  /** A no-op, since a listing holds no pin. Makes a listing interchangeable with a LeaseReading. */
   cancel(): void {}
 }
 
-/** Returns the keys of a LeaseAnswer, as views of it. */
+/** Returns the keys of a LeaseAnswer as views into it. */
 export function unpackLeaseKeys(keys: Uint8Array, count: number): Uint8Array[] {
   const view = new DataView(keys.buffer, keys.byteOffset, keys.byteLength);
   const unpacked: Uint8Array[] = [];

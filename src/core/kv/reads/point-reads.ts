@@ -1,10 +1,10 @@
 /**
- * Reads of single keys, packed many to a batch and answered as of one revision. Also the types of
- * the answer to a range.
+ * Single-key reads, which are batched and served at one revision, and the result types of range
+ * reads.
  *
- *   reads     u32 keyBytes | key, for each
- *   answers   f64 revision, then for each read:
- *             u8 0 absent, 1 found, 2 left out | [kv if found]
+ *   reads     u32 keyBytes | key, for each read
+ *   results   f64 revision, then for each read:
+ *             u8 0 absent, 1 found, 2 omitted | [kv if found]
  */
 import { ByteWriter } from "../../bytes.ts";
 import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
@@ -14,29 +14,29 @@ export type { RangeReading } from "./range.ts";
 /** The result of a range. */
 export interface RangeAnswer {
   /**
-   * The key-values, packed one behind another in an ArrayBuffer of their own. The end of the
-   * buffer may be unused.
+   * The encoded key-value pairs, concatenated in a dedicated ArrayBuffer that may have unused space
+   * at the end.
    */
   readonly kvs: Uint8Array<ArrayBuffer>;
   readonly returned: number;
-  /** The number of live keys in the interval. It is -1 for a page that does not count them. */
+  /** The number of live keys in the interval, or -1 for a page that does not count them. */
   readonly count: number;
   readonly more: boolean;
   readonly revision: number;
 }
 
-/** Says why a read has no answer. */
+/** The reason that a read was rejected. */
 export interface ReadRefused {
   /**
-   * "tooLarge": the answer would be longer than allowed; the caller can set a limit or read page
-   * by page. "pins": too many long reads are under way.
+   * "tooLarge": the result would exceed the size limit, so the caller should set a limit or
+   * paginate. "pins": too many long-running reads are in flight.
    */
   readonly refused: "compacted" | "future" | "tooLarge" | "pins";
-  /** For "compacted" the first revision that can be read, else the current one. */
+  /** The oldest readable revision for "compacted", otherwise the current revision. */
   readonly revision: number;
 }
 
-/** The largest number of point reads in one batch. */
+/** Maximum number of point reads in a batch. */
 export const READS_MAX = 65_536;
 
 export const ANSWER_ABSENT = 0;
@@ -44,14 +44,14 @@ export const ANSWER_FOUND = 1;
 export const ANSWER_LEFT_OUT = 2;
 
 /**
- * Packs point reads in a caller's thread. A key that is empty or longer than KEY_BYTES_MAX is
- * answered as absent.
+ * Encodes point reads in the caller's thread. A key that is empty or larger than KEY_BYTES_MAX is
+ * reported as absent.
  */
 export class ReadBatch {
   readonly #writer: ByteWriter = new ByteWriter();
   #reads = 0;
 
-  /** The number of reads so far. The caller makes sure that it stays at or below READS_MAX. */
+  /** The number of reads so far. The caller must keep it at or below READS_MAX. */
   get count(): number {
     return this.#reads;
   }
@@ -67,7 +67,8 @@ export class ReadBatch {
   }
 
   /**
-   * Returns the reads in an ArrayBuffer of their own, whose end may be unused. Begins a new batch.
+   * Returns the reads in a dedicated ArrayBuffer, which may have unused space at the end, and
+   * starts a new batch.
    */
   finish(): Uint8Array<ArrayBuffer> {
     this.#reads = 0;
@@ -75,7 +76,7 @@ export class ReadBatch {
   }
 }
 
-/** Reads packed reads one by one, where they are answered. */
+/** Decodes point reads one at a time, on the side that serves them. */
 export class ReadReader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
@@ -87,8 +88,8 @@ export class ReadReader {
   }
 
   /**
-   * Returns the next key as a view. Returns undefined if the bytes end or make no sense. No key
-   * follows then.
+   * Returns a view of the next key, or undefined if the input is exhausted or malformed, after
+   * which no more keys follow.
    */
   next(): Uint8Array | undefined {
     const left = this.#bytes.length - this.#at - 4;
@@ -101,9 +102,9 @@ export class ReadReader {
   }
 }
 
-/** Reads packed answers one by one, in a caller's thread. */
+/** Decodes results one at a time, in the caller's thread. */
 export class AnswerReader {
-  /** The revision of all answers. */
+  /** The revision at which all reads were served. */
   readonly revision: number;
   readonly #bytes: Uint8Array;
   #at = 8;
@@ -114,9 +115,9 @@ export class AnswerReader {
   }
 
   /**
-   * Returns the next answer, as views of the bytes. It is undefined if the key is absent. It is
-   * "leftOut" if the answers before it have reached the batch's bound; the caller then has to ask
-   * for this key again.
+   * Returns the next result as views into the buffer, or undefined if the key is absent. Returns
+   * "leftOut" if earlier results reached the batch's size limit, in which case the caller must
+   * request the key again.
    */
   next(): UnpackedKv | "leftOut" | undefined {
     const flag = this.#bytes[this.#at];
@@ -134,7 +135,7 @@ export class AnswerReader {
   }
 }
 
-/** Returns the reads whose answers were left out, packed again, or undefined if there are none. */
+/** Re-encodes the reads whose results were omitted. Returns undefined if there are none. */
 export function leftOutOf(reads: Uint8Array, count: number, answers: Uint8Array): Uint8Array<ArrayBuffer> | undefined {
   const asked = new ReadReader(reads);
   const answered = new AnswerReader(answers);

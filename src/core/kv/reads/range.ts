@@ -1,12 +1,12 @@
 /**
- * Reads one range in slices, as of one pinned revision, whatever is written meanwhile. If the
- * result is in key order, each key-value is packed when it is met. For any other order, the
- * records are first gathered, then sorted, then packed.
+ * Reads one range in slices at a pinned revision, regardless of concurrent writes. In key order,
+ * each key-value pair is encoded as it is visited. For any other order, the records are collected,
+ * sorted and then encoded.
  *
- * A range with `bytesMax` is a page: it ends after that many bytes and says that there is more. It
- * counts the keys of the interval only if that costs nothing or if `isCounted` asks for it. So
- * reading a large interval page by page looks at each key once. A range that is not a page is
- * refused if it is longer than ANSWER_BYTES_MAX.
+ * A range with `bytesMax` is a page: it stops after that many bytes and reports that there is more.
+ * A page counts the keys in the interval only if that is free or `isCounted` is set, so paginating
+ * through a large interval visits each key once. An unpaginated range is rejected if it exceeds
+ * ANSWER_BYTES_MAX.
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
@@ -21,35 +21,21 @@ import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 /** Copying this many bytes (2 ** 12) costs about as much as handling one record. */
 const COPIED_BYTES_A_RECORD_LOG2 = 12;
 
-/**
- * Options that do not change which key-values a range finds, only how they are read and returned.
- */
+/** Options that affect how a range is read and returned, but not which key-value pairs match. */
 export interface RangeReadingOptions {
-  /**
-   * Makes the range a page that ends after this many bytes. It always contains at least one
-   * key-value.
-   */
+  /** Makes the range a page that stops after this many bytes, but holds at least one key-value pair. */
   readonly bytesMax?: number | undefined;
-  /** For a page: counts the keys of the whole interval, even if every key has to be looked at. */
+  /** For a page, counts the keys in the whole interval even if that requires a full scan. */
   readonly isCounted?: boolean | undefined;
-  /** For a page that is not in key order: leaves out this many key-values at the beginning. */
+  /** For a page that is not in key order, the number of leading key-value pairs to skip. */
   readonly skip?: number | undefined;
-  /**
-   * For a range that is not a page: the longest answer. The default, and the largest value, is
-   * ANSWER_BYTES_MAX.
-   */
+  /** For an unpaginated range, the result size limit. Defaults to, and is capped at, ANSWER_BYTES_MAX. */
   readonly answerBytesMax?: number | undefined;
   /** For the result of a write: long values that would end behind this many bytes are omitted. */
   readonly inlineBytesMax?: number | undefined;
-  /**
-   * It is true if nothing is written until the range is read to its end. Deleted keys are then
-   * skipped faster.
-   */
+  /** Whether nothing will be written until the read finishes, which lets it skip tombstones faster. */
   readonly isAlone?: boolean | undefined;
-  /**
-   * It is true if the caller holds a pin of the revision. The revision can then be read even if it
-   * is compacted.
-   */
+  /** Whether the caller has pinned the revision, which keeps it readable even after compaction. */
   readonly pinned?: boolean | undefined;
 }
 
@@ -57,18 +43,15 @@ export interface RangeReadingOptions {
 export interface RangeBasis {
   readonly table: Table;
   readonly revision: number;
-  /** It is true if the table holds nothing newer than `revision` at this moment. */
+  /** Whether the table currently holds nothing newer than `revision`. */
   readonly newest: boolean;
-  /** Holds the revision. It is released at the end. */
+  /** Pins the revision. Released on completion. */
   readonly pin: Pin;
 }
 
 type RangePhase = "walk" | "sort" | "pack" | "done";
 
-/**
- * KvMachine.range() makes this object. Call step() until it returns true, then result(). Or call
- * cancel().
- */
+/** Created by KvMachine.range(). Call step() until it returns true and then result(), or cancel(). */
 export class RangeReading {
   omitsValues = false;
   readonly #inlineBytesMax: number | undefined;
@@ -79,10 +62,7 @@ export class RangeReading {
   readonly #bytesMax: number;
   readonly #page: boolean;
   readonly #cursor: TableCursor;
-  /**
-   * It is true if the keys are counted one by one, because the table does not know their number at
-   * this revision.
-   */
+  /** Whether keys are counted during the scan, because the table has no count for this revision. */
   readonly #counting: boolean;
   readonly #counted: boolean;
   readonly #filtered: boolean;
@@ -114,7 +94,7 @@ export class RangeReading {
       this.#counted = false;
       return;
     }
-    // One record more than wanted is kept. It shows that there are more.
+    // Keep one extra record to detect whether there are more.
     const most = request.limit === 0 ? Number.POSITIVE_INFINITY : request.limit + 1;
     if (request.sortBy !== "key" && !request.countOnly) this.#sorted = new SortedRecords(table, request, most);
     this.#pin = basis.pin;
@@ -125,7 +105,7 @@ export class RangeReading {
     if (basis.newest && request.countOnly) this.#finish();
   }
 
-  /** Looks at up to `recordsMax` records. Returns true when the result is ready. */
+  /** Processes up to `recordsMax` records. Returns true when the result is ready. */
   step(recordsMax: number): boolean {
     const request = this.#request;
     let budget = Math.max(1, recordsMax);
@@ -147,7 +127,6 @@ export class RangeReading {
     return { kvs: this.#writer.take(), returned, count: this.#counted ? this.#count : -1, more, revision };
   }
 
-  /** Ends the reading early. */
   cancel(): void {
     this.#finish();
   }
@@ -206,8 +185,8 @@ export class RangeReading {
   }
 
   /**
-   * Adds a record to the answer. If the answer is full, it adds nothing and sets `#more` for a
-   * page, else `#refused`. Returns the cost of copying, in records.
+   * Appends a record to the result and returns the cost of the copy, in records. If the result is
+   * full, sets `#more` (for a page) or `#refused` instead.
    */
   #add(ref: RecordRef): number {
     if (this.#writer.length >= this.#bytesMax && this.#returned > 0) {
@@ -244,7 +223,7 @@ export class RangeReading {
   }
 }
 
-/** Tells whether the request leaves out keys because of their revisions. */
+/** Returns whether the request filters keys by revision. */
 export function isFiltered(request: RangeRequest): boolean {
   return (
     request.minModRevision !== undefined ||

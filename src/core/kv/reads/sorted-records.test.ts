@@ -7,7 +7,7 @@ import { SortedRecords } from "./sorted-records.ts";
 
 const SORTS = ["version", "createRevision", "modRevision", "value"] as const;
 
-test("the records that are kept are those that a full sort would put first, and equal ones stay in order", () => {
+test("the retained records are the first ones of a full stable sort", () => {
   const value = fc.uint8Array({ maxLength: 2, max: 3 });
   const puts = fc.array(fc.record({ key: fc.nat(30), value }), { minLength: 1, maxLength: 80 });
   const most = fc.oneof(fc.integer({ min: 1, max: 12 }), fc.constant(Number.POSITIVE_INFINITY));

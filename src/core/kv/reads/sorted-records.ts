@@ -1,7 +1,7 @@
 /**
- * Sorts records by something other than their keys, and keeps only the first `most` of that order.
- * So a request for the newest few of a million keys costs about a million comparisons, and not the
- * sorting of a million records. Of two equal records, the one that was added first comes first.
+ * A stable top-k sort of records by a field other than the key. Only the first `most` records are
+ * retained, so finding the newest few of a million keys takes about a million comparisons instead
+ * of a full sort.
  */
 import { compareBytes, sharedBytes } from "../../bytes.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
@@ -11,17 +11,15 @@ import type { RecordRef, Table } from "../table/table.ts";
 /** Comparing this many bytes (2 ** 10) costs about as much as handling one record. */
 const COMPARED_BYTES_A_RECORD_LOG2 = 10;
 
-/**
- * Call add() for all records, then step() until it returns true. at() then returns them in order.
- */
+/** Call add() for every record, then step() until it returns true. at() then returns them in order. */
 export class SortedRecords {
   readonly #table: Table;
   readonly #sortBy: RangeRequest["sortBy"];
   readonly #sign: number;
   readonly #most: number;
   /**
-   * The records that are kept, in columns. Once there are `#most`, they form a binary heap whose
-   * first element is the next to be dropped.
+   * The retained records, stored by column. Once there are `#most`, they form a binary heap whose
+   * root is the next to be evicted.
    */
   readonly #refs: RecordRef[] = [];
   readonly #numbers: number[] = [];
@@ -38,12 +36,12 @@ export class SortedRecords {
     this.#most = most;
   }
 
-  /** The number of records that are kept. */
+  /** The number of retained records. */
   get length(): number {
     return this.#refs.length;
   }
 
-  /** Adds a record. Returns the cost, in records. */
+  /** Adds a record and returns the cost, in records. */
   add(ref: RecordRef): number {
     const at = this.#refs.length;
     this.#cost = 0;
@@ -94,8 +92,8 @@ export class SortedRecords {
   }
 
   /**
-   * Tells whether a new record sorts before the first one of the heap. If both are equal, it does
-   * not, because the new one was added later.
+   * Returns whether a new record sorts before the heap's root. On a tie it does not, because it was
+   * added later.
    */
   #isBeforeFirst(ref: RecordRef): boolean {
     return this.#sortBy === "value" ? this.#compareValues(ref, this.#refs[0]!) < 0 : this.#number(ref) < this.#numbers[0]!;

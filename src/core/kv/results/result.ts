@@ -1,27 +1,26 @@
 /**
- * The results of commands, packed one behind another in the order of the commands.
+ * The encoding of command results, which are concatenated in command order.
  *
- *   u32 length of the whole result | u8 refusal (0: applied) | u8 op | u8 flags | u8 0
+ *   u32 length of the whole result | u8 rejection (0: applied) | u8 op | u8 flags | u8 0
  *   | f64 revision
  *
- *   put              [kv before]
- *   deletion         f64 deleted | u32 kvs | kv before ...
- *   compareAndSwap   nothing: a flag says whether it succeeded
- *   increment        f64 the new number
- *   accounts         f64 the index of the entry
- *   lease renewal    u32 leases | f64 ttlMs ...    in the order asked; 0: the lease does not exist
- *   lease grant, lease revocation   nothing
- *   transaction      the answers of its operations (txn-result.ts);
- *                    a flag says whether its comparisons held
- *   compaction, bounds of history, the end of a session   nothing
- *   the beginning of a session   u32 id, high word | u32 id, low word
- *   refused          f64 max | u32 lease, high word | u32 lease, low word;
- *                    for missing space f64 max | f64 used;
- *                    for a limit the same, and then its user or prefix as JSON
+ *   put              [previous kv]
+ *   deletion         f64 deleted | u32 kvs | previous kv ...
+ *   compareAndSwap   no body; a flag reports success
+ *   increment        f64 new value
+ *   auth change      f64 index of the entry
+ *   lease renewal    u32 leases | f64 ttlMs ...    in request order; 0: lease not found
+ *   transaction      the results of its operations (txn-result.ts);
+ *                    a flag reports whether its comparisons held
+ *   session open     u32 id, high word | u32 id, low word
+ *   rejected         f64 max | u32 lease, high word | u32 lease, low word
+ *     out of space   f64 max | f64 used
+ *     over a limit   f64 max | f64 used | the limit's user or prefix as JSON
  *
- * The revision is that of the data after the command. If the bytes of a batch could not be read to
- * their end, there are fewer results than commands, and the commands without a result were not
- * applied.
+ * Lease grants, lease revocations, compactions, history limits and session closes have no body.
+ *
+ * The revision is the store's revision after the command. If a batch could not be decoded to its
+ * end, there are fewer results than commands, and the commands without a result were not applied.
  */
 import { ANSWER_BYTES_MAX, ANSWER_BYTES_KEPT_MAX, RESULT_BYTES_GRANTED, RESULT_INLINE_BYTES } from "../limits.ts";
 import { isLimitRefusal, limitOf, REFUSALS, type Refusal, type RefusalCode } from "../refusals.ts";
@@ -48,23 +47,18 @@ import { readSubject } from "../accounts/account-limits.ts";
 export { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 
 export const RESULT_HEADER_BYTES = 16;
-/**
- * Set if the result of a put holds the previous key-value, or that of a deletion holds previous
- * ones.
- */
+/** Set if the result of a put or a deletion includes previous key-value pairs. */
 const FLAG_RESULT_PREV_KV = 1;
 export const FLAG_SUCCEEDED = 2;
-/**
- * Set if the answer would have been longer than allowed. The key-values in it are then left out.
- */
+/** Set if the result would have exceeded the size limit, so its key-value pairs were omitted. */
 export const FLAG_RESULT_CUT = 4;
 /** Set if some key-values lack their values (omitted-values.ts). */
 export const FLAG_RESULT_OMITS = 8;
 
-/** A ByteWriter may begin with this much room, so such a buffer is not worth a copy. */
+/** A ByteWriter can start out this large, so this much slack is not worth a copy. */
 const SPARE_BYTES_MAX = 65_536;
 
-/** Writes results. Each machine has one such object and uses it again for each entry. */
+/** Encodes results. Each state machine reuses one instance for all entries. */
 export class ResultWriter {
   readonly #writer: ByteWriter = new ByteWriter();
   #start = 0;
@@ -77,8 +71,8 @@ export class ResultWriter {
   /** Some result since clear() lacks values. */
   omitsValues = false;
   /**
-   * The length at which the results of an entry must end. Beyond it, long parts are left out. See
-   * beginAnswer() for an exception.
+   * Size limit for an entry's results, beyond which large parts are omitted. See beginAnswer() for
+   * an exception.
    */
   bytesMax: number;
   #allBytesMax: number;
@@ -88,20 +82,19 @@ export class ResultWriter {
     this.#allBytesMax = bytesMax;
   }
 
-  /** Sets the bound on the results of an entry. It may only be called between entries. */
+  /** Sets the size limit for an entry's results. Must be called between entries. */
   boundAll(bytesMax: number): void {
     this.#allBytesMax = bytesMax;
     this.bytesMax = bytesMax;
   }
 
   /**
-   * Begins the result of a command. A short one always fits, whatever the commands before have read.
+   * Starts a command's result. A small result always fits, however much earlier commands have read.
    *
-   * Whether a session remembers the result depends on its length. Every member must decide this
-   * in the same way, but other members may not have the results before it. So there is always room
-   * for a result that is short enough to be remembered. If `isWanted` is false, there is no more
-   * room than that, because the result is only remembered. If `isPlain` is true, the result has no
-   * part that could be long.
+   * Whether a session caches a result depends on its size. All members must make the same decision,
+   * yet other members may not have encoded the preceding results, so there is always space for a
+   * result that is small enough to cache. If `isWanted` is false, the result is only cached and
+   * gets no more space than that. `isPlain` means that the result has no part that could be large.
    */
   beginAnswer(isWanted: boolean, isPlain: boolean): void {
     this.#start = this.#writer.length;
@@ -120,36 +113,33 @@ export class ResultWriter {
     return this.#mayOmit ? this.#start + RESULT_INLINE_BYTES : undefined;
   }
 
-  /** The length of the result that beginAnswer() has begun, or 0 if nothing was written. */
+  /** The size of the result started by beginAnswer(), or 0 if nothing has been written. */
   get answerBytes(): number {
     return this.#writer.length - this.#start;
   }
 
   /**
-   * Returns the result that beginAnswer() has begun, header included. The view is valid until the
+   * Returns the result started by beginAnswer(), including its header. The view is valid until the
    * next write.
    */
   answer(): Uint8Array<ArrayBuffer> {
     return this.#writer.written(this.#start);
   }
 
-  /**
-   * Ends the result that beginAnswer() has begun. If `isWanted` is false, it is removed from the
-   * results.
-   */
+  /** Finishes the result started by beginAnswer(), and discards it if `isWanted` is false. */
   endAnswer(isWanted: boolean): void {
     if (!isWanted) this.#writer.length = this.#start;
     this.bytesMax = this.#allBytesMax;
   }
 
   /**
-   * Writes the remembered result of a command that has arrived again. `refusal` is the number of
-   * the code, or 0 if the command was applied.
+   * Replays the cached result of a duplicate command. `refusal` is the numeric rejection code, or 0
+   * if the command was applied.
    */
   repeat(op: number, refusal: number, flags: number, revision: number, body: Uint8Array): void {
     this.#open(op, refusal);
     this.#writer.raw(body);
-    // A refusal whose details were not kept is filled up with zeros.
+    // Zero-pad a rejection whose details were not cached.
     for (let left = refusal === 0 ? 0 : 16 - body.length; left > 0; left--) this.#writer.u8(0);
     this.#close(revision, flags);
   }
@@ -161,7 +151,7 @@ export class ResultWriter {
     this.#close(revision, 0);
   }
 
-  /** Writes the result of a change of accounts. `index` is that of its entry. */
+  /** Writes the result of an auth store change. `index` is the index of its entry. */
   accountsChanged(revision: number, index: number): void {
     this.#open(OP_ACCOUNTS, 0);
     this.#writer.f64(index);
@@ -185,8 +175,8 @@ export class ResultWriter {
   }
 
   /**
-   * Writes the result of a put. `before` is 0 if the key did not exist or if nobody asked for the
-   * previous key-value.
+   * Writes the result of a put. `before` is 0 if the key did not exist or the previous key-value
+   * pair was not requested.
    */
   put(revision: number, table: Table, before: RecordRef): void {
     this.#open(OP_PUT, 0);
@@ -200,14 +190,14 @@ export class ResultWriter {
     this.#close(revision, 0);
   }
 
-  /** Does the same as put() for a previous key-value that is in no table. */
+  /** Like put(), for a previous key-value pair that is not in a table. */
   putUnpacked(revision: number, before: Omit<UnpackedKv, "next"> | undefined): void {
     this.#open(OP_PUT, 0);
     if (before !== undefined) this.addUnpacked(before);
     this.#close(revision, before === undefined ? 0 : FLAG_RESULT_PREV_KV);
   }
 
-  /** Does the same as addPrevious() for a key-value that is in no table. It has no bound. */
+  /** Like addPrevious(), for a key-value pair that is not in a table. Ignores the size limit. */
   addUnpacked(before: Omit<UnpackedKv, "next">): void {
     writeUnpackedKv(this.#writer, before);
     this.#kvs++;
@@ -219,8 +209,8 @@ export class ResultWriter {
   }
 
   /**
-   * Begins the result of a deletion, which may take several slices. Call addPrevious() for each
-   * key, if that is wanted, then endDelete().
+   * Starts the result of a deletion, which may span several slices. Call addPrevious() for each key
+   * if requested, then endDelete().
    */
   beginDelete(op: number): void {
     this.#open(op, 0);
@@ -240,8 +230,8 @@ export class ResultWriter {
   }
 
   /**
-   * Begins the result of a transaction, which may take several slices. The transaction packs its
-   * answers into the writer that this returns. Then call endTxn().
+   * Starts the result of a transaction, which may span several slices. Encode the results of its
+   * operations into the returned writer, then call endTxn().
    */
   beginTxn(): ByteWriter {
     this.#open(OP_TXN, 0);
@@ -249,8 +239,8 @@ export class ResultWriter {
   }
 
   /**
-   * Ends the result of a transaction. `cut` means that the answers were longer than allowed and
-   * are left out.
+   * Finishes the result of a transaction. `cut` means that the results of its operations exceeded
+   * the size limit and were omitted.
    */
   endTxn(revision: number, succeeded: boolean, cut: boolean, omitsValues = false): void {
     this.#cut = cut;
@@ -258,19 +248,19 @@ export class ResultWriter {
     this.#close(revision, succeeded ? FLAG_SUCCEEDED : 0);
   }
 
-  /** Removes the result of a transaction that is refused after its result was begun. */
+  /** Discards the partial result of a transaction that was rejected. */
   abandonTxn(): void {
     this.#writer.length = this.#start;
   }
 
-  /** Writes a result that says only that the command was applied. */
+  /** Writes a success result with no body. */
   done(op: number, revision: number): void {
     this.#open(op, 0);
     this.#close(revision, 0);
   }
 
   /**
-   * Begins the result of a renewal, which may take several slices. Call addRenewed() for each
+   * Starts the result of a renewal, which may span several slices. Call addRenewed() for each
    * lease, then endRenewal().
    */
   beginRenewal(leases: number): void {
@@ -278,7 +268,7 @@ export class ResultWriter {
     this.#writer.u32(leases);
   }
 
-  /** Adds the time to live of a lease, or 0 if the lease does not exist. */
+  /** Appends a lease's TTL, or 0 if the lease does not exist. */
   addRenewed(ttlMs: number): void {
     this.#writer.f64(ttlMs);
   }
@@ -293,10 +283,11 @@ export class ResultWriter {
     this.#close(revision, this.#kvs > 0 ? FLAG_RESULT_PREV_KV : 0);
   }
 
-  /** Returns the results so far, in an ArrayBuffer of their own whose end may be unused. */
+  /** Returns the results so far in a dedicated ArrayBuffer, which may have unused space at the end. */
   take(): Uint8Array<ArrayBuffer> {
     const results = this.#writer.take();
-    // An answer that was cut leaves a large buffer behind, and results count only by their length.
+    // A truncated result leaves a large buffer behind, but results are accounted for only by
+    // length.
     return results.buffer.byteLength > 2 * results.length + SPARE_BYTES_MAX ? results.slice() : results;
   }
 
@@ -329,12 +320,12 @@ export class ResultWriter {
 }
 
 /**
- * Reads results one by one in a caller's thread. The fields describe the result that was read
- * last.
+ * Decodes results one at a time in the caller's thread. The fields describe the most recently read
+ * result.
  */
 export class ResultReader {
   op = 0;
-  /** Why the command was refused, or undefined if it was applied. */
+  /** Why the command was rejected, or undefined if it was applied. */
   refusal: Refusal | undefined = undefined;
   revision = 0;
   /** For a compare-and-swap or a transaction: whether the comparison held. */
@@ -342,8 +333,8 @@ export class ResultReader {
   /** For a deletion: the number of deleted keys. */
   deleted = 0;
   /**
-   * It is true if the previous key-values, or the answers of a transaction, were longer than
-   * allowed and are left out.
+   * Whether the previous key-value pairs, or a transaction's results, were omitted for exceeding
+   * the size limit.
    */
   cut = false;
   /** Values must be added before the result can be used (omitted-values.ts). */
@@ -361,8 +352,8 @@ export class ResultReader {
   }
 
   /**
-   * Reads the next result. Returns false if there is none. Any further commands of the batch were
-   * not applied, because its bytes made no sense.
+   * Reads the next result. Returns false if there is none, in which case any remaining commands
+   * were not applied because the batch was malformed.
    */
   next(): boolean {
     const view = this.#view;
@@ -380,7 +371,7 @@ export class ResultReader {
     this.#kvs = (flags & FLAG_RESULT_PREV_KV) === 0 ? 0 : 1;
     this.deleted = 0;
     const code = view.getUint8(at + 4);
-    // V8 looks for an index of -1 by its name, which takes several microseconds.
+    // V8 treats index -1 as a named property lookup, which takes several microseconds.
     const refusal = code === 0 ? undefined : REFUSALS[code - 1];
     if (refusal !== undefined) {
       const bodyAt = at + RESULT_HEADER_BYTES;
@@ -412,44 +403,38 @@ export class ResultReader {
     return this.#bytes.subarray(this.#startAt, this.#at);
   }
 
-  /** Returns the answers of a transaction that was applied and whose answers were not cut. */
+  /** Returns the per-operation results of a transaction that was applied and not truncated. */
   answers(): TxnAnswerReader {
     return new TxnAnswerReader(this.#bytes, this.#view, this.#kvsAt);
   }
 
-  /** The id of the session that was opened, in two words of 32 bits. */
+  /** The ID of the opened session, as two 32-bit words. */
   get session(): { readonly high: number; readonly low: number } | undefined {
     if (this.op !== OP_SESSION_OPEN || this.refusal !== undefined) return undefined;
     return { high: this.#view.getUint32(this.#kvsAt, true), low: this.#view.getUint32(this.#kvsAt + 4, true) };
   }
 
-  /** The number that an increment has left in its key. */
+  /** The counter's value after an increment. */
   get counter(): number {
     return this.op === OP_INCREMENT && this.refusal === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
   }
 
-  /** The index of the entry that has changed the accounts. */
+  /** The index of the entry that changed the auth store. */
   get index(): number {
     return this.op === OP_ACCOUNTS && this.refusal === undefined ? this.#view.getFloat64(this.#kvsAt, true) : 0;
   }
 
-  /** The number of leases that a renewal named. */
+  /** The number of leases listed in a renewal. */
   get renewals(): number {
     return this.op === OP_LEASE_RENEW && this.refusal === undefined ? this.#view.getUint32(this.#kvsAt, true) : 0;
   }
 
-  /**
-   * Returns the time to live of the lease at this position of the renewal, or 0 if the lease does
-   * not exist.
-   */
+  /** Returns the TTL of the lease at this position in the renewal, or 0 if the lease does not exist. */
   renewedTtlMs(place: number): number {
     return place < this.renewals ? this.#view.getFloat64(this.#kvsAt + 4 + place * 8, true) : 0;
   }
 
-  /**
-   * Returns the key-values as they were before the command, as views of the results. A put has at
-   * most one.
-   */
+  /** Returns the previous key-value pairs as views into the results. A put has at most one. */
   prevKvs(): UnpackedKv[] {
     const kvs: UnpackedKv[] = [];
     let at = this.#kvsAt;

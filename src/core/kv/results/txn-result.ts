@@ -1,27 +1,27 @@
 /**
- * The answers of a transaction's operations. They lie behind the header of its result, in the
- * order of the branch that was taken.
+ * The encoding of a transaction's per-operation results. They follow the header of its result, in
+ * the order of the branch that was taken.
  *
- *   results  u32 operations | answer ...
- *   answer   u8 kind | u8 flags | u16 0 | u32 items | f64 revision | f64 number | item ...
+ *   results  u32 operations | result ...
+ *   result   u8 kind | u8 flags | u16 0 | u32 items | f64 revision | f64 number | item ...
  *
- * The items are key-values: the previous ones for a put or a deletion, the ones found for a get or
- * a range. For a nested transaction they are answers. `number` is how many keys a deletion
- * removed, or how many a range has in total. `revision` is that of the data after the operation:
- * the old one before the transaction's first change, and from then on the one that the transaction
- * makes. For an increment, `number` is the new value of the counter.
+ * Items are key-value pairs: the previous ones for a put or a deletion, and the matching ones for a
+ * get or a range. The items of a nested transaction are results. `number` is the number of keys
+ * that a deletion removed, the total number of keys in a range, or the new value after an
+ * increment. `revision` is the store's revision after the operation: the old revision until the
+ * transaction's first change, and the new one from then on.
  */
 import type { ByteWriter } from "../../bytes.ts";
 import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 import { KIND_TXN } from "../commands/txn-codec.ts";
 
 export const ANSWER_HEADER_BYTES = 24;
-/** For a range: more key-values match than the limit allows. */
+/** For a range: more key-value pairs match than the limit allows. */
 export const ANSWER_MORE = 1;
 /** For a nested transaction: every comparison held. */
 export const ANSWER_SUCCEEDED = 2;
 
-/** Begins an answer and returns its position. closeAnswer() fills in the header. */
+/** Starts a result and returns its offset. closeAnswer() fills in the header. */
 export function openAnswer(writer: ByteWriter, kind: number): number {
   const at = writer.length;
   writer.u32(kind);
@@ -30,7 +30,7 @@ export function openAnswer(writer: ByteWriter, kind: number): number {
   return at;
 }
 
-/** Fills in the header of the answer that begins at `at`. */
+/** Fills in the header of the result at offset `at`. */
 export function closeAnswer(
   writer: ByteWriter,
   at: number,
@@ -43,19 +43,19 @@ export function closeAnswer(
 }
 
 /**
- * Reads packed answers one by one in a caller's thread. The fields describe the answer that was
- * read last.
+ * Decodes per-operation results one at a time in the caller's thread. The fields describe the most
+ * recently read result.
  */
 export class TxnAnswerReader {
   /** KIND_PUT or another kind from txn-codec.ts. */
   kind = 0;
   /**
-   * For a nested transaction: how many of the answers that follow belong to it. For all others:
-   * the number of key-values.
+   * The number of key-value pairs or, for a nested transaction, how many of the following results
+   * belong to it.
    */
   items = 0;
   revision = 0;
-  /** The number of keys that a deletion removed or that a range has, or a counter's new value. */
+  /** The number of keys deleted, the number of keys in a range, or a counter's new value. */
   number = 0;
   more = false;
   succeeded = false;
@@ -67,7 +67,7 @@ export class TxnAnswerReader {
   /** The number of operations in the branch that was taken. */
   readonly operations: number;
 
-  /** ResultReader.answers() makes this object. `view` covers all of `bytes`. */
+  /** Created by ResultReader.answers(). `view` must cover all of `bytes`. */
   constructor(bytes: Uint8Array, view: DataView, at: number) {
     this.#bytes = bytes;
     this.#view = view;
@@ -75,7 +75,7 @@ export class TxnAnswerReader {
     this.#at = at + 4;
   }
 
-  /** Reads the next answer. The answers of a nested transaction follow directly behind its own. */
+  /** Reads the next result. A nested transaction's result is directly followed by those of its operations. */
   next(): void {
     const view = this.#view;
     const at = this.#at;
@@ -92,7 +92,7 @@ export class TxnAnswerReader {
     for (let i = 0; i < this.items; i++) this.#at = decodeKv(this.#bytes, this.#at).next;
   }
 
-  /** Returns the key-values, as views of the results. */
+  /** Returns the key-value pairs as views into the results. */
   kvs(): UnpackedKv[] {
     const kvs: UnpackedKv[] = [];
     let at = this.#kvsAt;
@@ -104,14 +104,12 @@ export class TxnAnswerReader {
     return kvs;
   }
 
-  /**
-   * Returns the key-values in their packed form. This is not possible for a nested transaction.
-   */
+  /** Returns the key-value pairs without decoding them. Not valid for a nested transaction. */
   packedKvs(): Uint8Array {
     return this.#bytes.subarray(this.#kvsAt, this.#at);
   }
 
-  /** Returns the only key-value, or undefined if there is none. */
+  /** Returns the single key-value pair, or undefined if there is none. */
   kv(): UnpackedKv | undefined {
     return this.items === 0 ? undefined : decodeKv(this.#bytes, this.#kvsAt);
   }

@@ -1,6 +1,6 @@
 /**
- * Users, roles, authors and the owners of sessions in the portable stream (snapshots/format.ts).
- * Each is one record of JSON.
+ * Users, roles, authors and session owners in the portable snapshot stream (snapshots/format.ts),
+ * each stored as one JSON record.
  */
 import { bytesOfMapKey, type ByteWriter } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
@@ -10,7 +10,7 @@ import type { SnapshotBasis } from "../state/snapshot-basis.ts";
 import type { RevisionedData } from "../state/state.ts";
 import { TAG_ACCOUNT } from "./format.ts";
 
-/** Yields the texts of all such records. A state in which no user was ever added has none. */
+/** Yields the JSON of every such record. There are none if no user was ever added. */
 export function* accountTexts({ accounts, authors, sessions }: SnapshotBasis): Generator<string, undefined> {
   yield* accounts;
   for (const page of authors) yield page();
@@ -23,7 +23,7 @@ export function writeAccountRecord(writer: ByteWriter, text: string): void {
   writer.raw(bytesOfMapKey(text));
 }
 
-/** Takes the JSON of one record. Returns false if no state could hold it. */
+/** Restores one JSON record. Returns false if it is invalid. */
 export function restoreAccountRecord({ accounts, authors, sessions }: RevisionedData, json: Uint8Array): boolean {
   const parsed = parseAsciiJson(json);
   const { page, owner, high, low } = parsedFields(parsed);

@@ -1,35 +1,35 @@
 /**
- * The portable stream of a state. A snapshot file holds it, and a member that lags behind is sent
- * it. Numbers are little-endian.
+ * The portable snapshot stream: the format in which a state is stored in a snapshot file and sent
+ * to a lagging member. Numbers are little-endian.
  *
  *   header   u32 magic | u32 version | f64 revision | f64 compactRevision | f64 clockMs
  *            | f64 revisionsMax | f64 bytesMax | f64 leases | f64 sessions
  *   lease    u8 1 | u8 kind | u32 id, high word | u32 id, low word | f64 ttlMs | f64 dueMs
- *            kind 0: granted to a client, 1: made by a put
+ *            kind 0: granted to a client, 1: created by a put
  *   session  u8 6 | u8 0 | u16 0 | u32 id, high word | u32 id, low word | u32 window
- *            | f64 lifeMs | f64 dueMs | f64 acked | u32 answers
- *            | answers x ( u32 number above acked
- *                          | u32 how it ended: op | refusal << 8 | flags << 16
+ *            | f64 lifeMs | f64 dueMs | f64 acked | u32 results
+ *            | results x ( u32 sequence number relative to acked
+ *                          | u32 outcome: op | rejection << 8 | flags << 16
  *                          | f64 revision ), in ascending order
- *   answer   u8 7 | u8 0 | u16 0 | u32 id, high word | u32 id, low word | f64 number
+ *   result   u8 7 | u8 0 | u16 0 | u32 id, high word | u32 id, low word | f64 sequence number
  *            | u32 bytes | bytes
- *            the answers of all sessions, the oldest first
- *   account  u8 8 | u8 0 | u16 0 | u32 bytes | JSON
- *            users, roles, authors and owners of sessions (account-records.ts)
+ *            the cached results of all sessions, oldest first
+ *   auth     u8 8 | u8 0 | u16 0 | u32 bytes | JSON
+ *            users, roles, authors and session owners (account-records.ts)
  *   base     u8 2 | kv
- *            the live keys as of the compact revision, in key order
+ *            the live keys at the compact revision, in key order
  *   put      u8 3 | kv
- *            the events behind the compact revision, in order; so are deletions
+ *            puts and deletes are the events after the compact revision, in order
  *   delete   u8 4 | u8 cause | u16 0 | f64 revision | u32 keyBytes | key
  *   end      u8 5 | u8 0 | u16 0 | f64 bases | f64 events
  *            | u32 CRC-32 of everything before this record
  *
- * The flags of an answer are those of its result (result.ts). In addition, 64 means that its bytes
- * are kept, and 128 that they were too long or too old to keep. The stream does not hold the index
- * and the term of the last applied entry. They are in the meta data of the snapshot.
+ * A cached result has the flags of the original (result.ts), plus 64 if its body is cached or 128
+ * if the body was too large or too old to keep. The index and term of the last applied entry are in
+ * the snapshot's metadata, not in the stream.
  */
 
-/** The text "DKVS". */
+/** "DKVS" in ASCII. */
 export const SNAPSHOT_MAGIC = 0x53_56_4b_44;
 export const SNAPSHOT_VERSION = 1;
 export const SNAPSHOT_HEADER_BYTES = 64;

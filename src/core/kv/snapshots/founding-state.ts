@@ -29,8 +29,8 @@ function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
 }
 
 /**
- * Makes the founding state. The result depends only on the arguments, so members that begin with
- * the same backup begin with the same state.
+ * Creates the bootstrap state. It is deterministic, so members that bootstrap from the same backup
+ * start with the same state.
  */
 export function foundingState(basis: Omit<SnapshotBasis, "sessions">, bumpRevision: number): SnapshotBasis {
   const { leases, clockMs } = basis;

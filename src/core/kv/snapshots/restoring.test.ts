@@ -8,7 +8,7 @@ import { SnapshotFault, SnapshotRestoring } from "./restoring.ts";
 import { bytesOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 
-/** Makes a machine with base records, events of each kind, and leases. */
+/** Creates a state machine with base records, every kind of event, and leases. */
 function createFilled(): KvMachine {
   const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 6, bytesMax: 1_000_000 } });
   for (let i = 0; i < 5; i++) {
@@ -39,7 +39,7 @@ function restore(stream: Uint8Array, sliceBytes = stream.length): KvMachine | Sn
   return restoring.finish({ index: 9, term: 2 });
 }
 
-test("a stream restores to an equal state, whatever the slices", () => {
+test("a stream restores to an identical state regardless of slicing", () => {
   const machine = createFilled();
   const stream = streamOf(machine);
   assert.deepEqual(streamOf(machine, 1), stream);
@@ -66,7 +66,7 @@ test("an empty state can be written and restored", () => {
   assert.equal(stateHash(restored), stateHash(machine));
 });
 
-test("a stream that ends early is refused, wherever it ends", () => {
+test("a stream truncated at any point is rejected", () => {
   const stream = streamOf(createFilled());
   for (let length = 0; length < stream.length; length++) {
     const fault = restore(stream.subarray(0, length), 13);
@@ -74,7 +74,7 @@ test("a stream that ends early is refused, wherever it ends", () => {
   }
 });
 
-test("a stream with any one byte changed is refused", () => {
+test("a stream with any single byte changed is rejected", () => {
   const stream = streamOf(createFilled());
   for (let at = 0; at < stream.length; at++) {
     for (const flip of [1, 128]) {
@@ -85,7 +85,7 @@ test("a stream with any one byte changed is refused", () => {
   }
 });
 
-test("bytes behind the end, a wrong magic number and a later version each give their own reason", () => {
+test("trailing bytes, a bad magic number and a later version each have their own reason", () => {
   const stream = streamOf(createFilled());
   const reasonOf = (bytes: Uint8Array): string => {
     const fault = restore(bytes);
@@ -100,7 +100,7 @@ test("bytes behind the end, a wrong magic number and a later version each give t
   assert.equal(reasonOf(stream.subarray(0, -1)), "truncated");
 });
 
-test("random bytes are refused without harm", () => {
+test("random bytes are rejected safely", () => {
   const stream = streamOf(createFilled());
   fc.assert(
     fc.property(
@@ -115,7 +115,7 @@ test("random bytes are refused without harm", () => {
   );
 });
 
-test("a cancelled snapshot releases history", () => {
+test("a canceled snapshot releases history", () => {
   const machine = createFilled();
   const reading = readSnapshot(machine);
   const { compactRevision } = machine;

@@ -1,8 +1,8 @@
 /**
- * Builds a state from the portable stream (snapshots/format.ts), in slices of any size. The bytes
- * are not trusted. Each record is checked for sense and order before it is used, and the checksum
- * at the end decides. A state built from a damaged stream is never shown, and the caller has to
- * discard the table.
+ * Restores a state from the portable snapshot stream (snapshots/format.ts), in slices of any size.
+ * The input is untrusted: each record's contents and order are validated before use, and the final
+ * checksum is authoritative. A state built from a corrupt stream is never exposed, and the caller
+ * must discard the table.
  */
 import { isCount } from "../../count.ts";
 import { ByteWriter, compareBytes } from "../../bytes.ts";
@@ -41,8 +41,8 @@ import { readLeaseOwner, restoreAccountRecord } from "./account-records.ts";
 export { SnapshotReading } from "./writing.ts";
 
 /**
- * Why a stream is refused. "version": a later release has written it. All other reasons: the
- * stream is damaged or ends too early.
+ * Why a stream was rejected. "version" means that a newer release wrote it. Every other reason
+ * means that it is corrupt or truncated.
  */
 export type SnapshotFaultReason =
   | "magic"
@@ -57,7 +57,7 @@ export type SnapshotFaultReason =
   | "trailing"
   | "truncated";
 
-/** Tells why a stream was refused, and about where the fault is. */
+/** The reason that a stream was rejected, and the approximate offset of the fault. */
 export class SnapshotFault {
   readonly reason: SnapshotFaultReason;
   readonly offset: number;
@@ -77,12 +77,12 @@ export class SnapshotRestoring {
   readonly #isStored: boolean;
   #data: RevisionedData | undefined = undefined;
   #fault: SnapshotFault | undefined = undefined;
-  /** The beginning of a record that has not arrived completely. */
+  /** The start of a partially received record. */
   readonly #pending: ByteWriter = new ByteWriter();
   #offset = 0;
   #crc = 0;
   #ended = false;
-  /** It is true while the tallies of limits have not seen the restored accounts. */
+  /** Whether the limit tallies have yet to pick up the restored auth store. */
   #leaseOwner: string | undefined = undefined;
   #hasNewAccounts = false;
   #revision = 0;
@@ -98,10 +98,10 @@ export class SnapshotRestoring {
   #view: DataView = new DataView(NOTHING.buffer);
 
   /**
-   * Begins with an empty table, which belongs to the restored machine from now on.
+   * Takes an empty table, which will belong to the restored state machine.
    *
-   * `isStored` means that the stream was made from a record store, which vouches for its bytes.
-   * The base is then in the order of the revisions instead of the keys, and there is no end
+   * `isStored` means that the stream comes from a record store, which has already verified its
+   * integrity. The base records are then ordered by revision instead of by key, and there is no end
    * record.
    */
   constructor(options: { readonly table: Table; readonly isStored?: boolean }) {
@@ -110,8 +110,8 @@ export class SnapshotRestoring {
   }
 
   /**
-   * Takes the next slice. Returns a fault if there is one; then nothing more is taken. The work is
-   * proportional to the length of the slice.
+   * Consumes the next slice, in time proportional to its length. Returns a fault if there is one,
+   * after which all further input is ignored.
    */
   write(slice: Uint8Array): SnapshotFault | undefined {
     if (this.#fault !== undefined || slice.length === 0) return this.#fault;
@@ -132,8 +132,8 @@ export class SnapshotRestoring {
   }
 
   /**
-   * Returns the machine as of the entry that the snapshot's meta data name, or the fault if there
-   * is none. It may be called once.
+   * Returns the state machine as of the entry given in the snapshot's metadata, or else the fault.
+   * Can be called only once.
    */
   finish(applied: { readonly index: number; readonly term: number }): KvMachine | SnapshotFault {
     const data = this.#data;
@@ -157,7 +157,7 @@ export class SnapshotRestoring {
     });
   }
 
-  /** Takes the whole records at the beginning of the bytes. Returns how many bytes they have. */
+  /** Consumes the complete records at the start of `bytes` and returns their total size. */
   #take(bytes: Uint8Array): number {
     this.#bytes = bytes;
     this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
@@ -183,10 +183,7 @@ export class SnapshotRestoring {
     return at;
   }
 
-  /**
-   * Returns the length of the record at `at`, or 0 if too few of its bytes have arrived to know
-   * it.
-   */
+  /** Returns the length of the record at `at`, or 0 if too little of it has arrived to know. */
   #recordBytes(at: number): number {
     const left = this.#bytes.length - at;
     if (this.#data === undefined) return SNAPSHOT_HEADER_BYTES;
@@ -240,7 +237,7 @@ export class SnapshotRestoring {
     this.#clockMs = clockMs;
     this.#leasesLeft = leases;
     this.#sessionsLeft = sessions;
-    // An empty store has revision 1, so the first change has revision 2.
+    // An empty store is at revision 1, so the first change is revision 2.
     this.#lastRevision = Math.max(1, compactRevision);
     this.#data = new RevisionedData(this.#table, { revisionsMax, bytesMax }, compactRevision);
     this.#data.leases.restore();
@@ -282,7 +279,7 @@ export class SnapshotRestoring {
     }
   }
 
-  /** The accounts come before all keys. So the tallies of limits begin empty, and count each key as it comes. */
+  /** Auth records precede all keys, so the limit tallies start empty and count each key as it arrives. */
   #followAccounts(): void {
     if (!this.#hasNewAccounts) return;
     this.#hasNewAccounts = false;
@@ -355,8 +352,8 @@ export class SnapshotRestoring {
   }
 
   /**
-   * Tells whether an event may have this revision. No revision is left out, and a key has at most
-   * one event in a revision.
+   * Returns whether the next event may have this revision. Revisions have no gaps, and a key has at
+   * most one event per revision.
    */
   #isNext(revision: number, newest: number): boolean {
     if (this.#leasesLeft > 0 || this.#sessionsLeft > 0 || revision > this.#revision || revision <= this.#compactRevision)

@@ -1,6 +1,6 @@
 /**
- * Sessions in the portable stream (snapshots/format.ts). The bytes are not trusted: only a session
- * that a state could hold is accepted.
+ * Sessions in the portable snapshot stream (snapshots/format.ts). The input is untrusted, so only
+ * sessions that could occur in a valid state are accepted.
  */
 import type { ByteWriter } from "../../bytes.ts";
 import { REFUSALS } from "../refusals.ts";
@@ -8,7 +8,7 @@ import { ANSWER_BYTES_KEPT_MAX, areSessionBounds } from "../limits.ts";
 import { KEPT_BYTES, KEPT_NOT, SEQUENCE_MAX, type KeptAnswer, type Session, type SessionTable } from "../state/session-table.ts";
 import { KEPT_ANSWER_HEADER_BYTES, SESSION_HEADER_BYTES, SESSION_SLOT_BYTES, TAG_ANSWER, TAG_SESSION } from "./format.ts";
 
-/** Writes a session with everything that it remembers, except the bytes of answers. */
+/** Writes a session and its cached outcomes, but not the result bodies. */
 export function writeSession(writer: ByteWriter, session: Readonly<Session>): void {
   const { what, revision, acked, highest } = session;
   const start = writer.length;
@@ -33,7 +33,7 @@ export function writeSession(writer: ByteWriter, session: Readonly<Session>): vo
   writer.setU32(start + SESSION_HEADER_BYTES - 4, answers);
 }
 
-/** Writes the bytes of an answer that is kept. */
+/** Writes the body of a cached result. */
 export function writeAnswer(writer: ByteWriter, { session, sequence, bytes }: KeptAnswer): void {
   writer.u32(TAG_ANSWER);
   writer.u32(session.high);
@@ -43,10 +43,7 @@ export function writeAnswer(writer: ByteWriter, { session, sequence, bytes }: Ke
   writer.raw(bytes);
 }
 
-/**
- * Reads the session at this position, where all of its bytes must be present. Returns false if no
- * state could hold it.
- */
+/** Restores the session at this offset, whose record must be complete. Returns false if it is invalid. */
 export function restoreSession(table: SessionTable, view: DataView, at: number): boolean {
   const high = view.getUint32(at + 4, true);
   const low = view.getUint32(at + 8, true);
@@ -70,8 +67,8 @@ export function restoreSession(table: SessionTable, view: DataView, at: number):
 }
 
 /**
- * Reads the answer at this position, where all of its bytes must be present. Returns false if no
- * state could hold it.
+ * Restores the cached result at this offset, whose record must be complete. Returns false if it is
+ * invalid.
  */
 export function restoreAnswer(table: SessionTable, bytes: Uint8Array, view: DataView, at: number): boolean {
   const length = view.getUint32(at + 20, true);

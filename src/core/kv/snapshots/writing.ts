@@ -1,8 +1,7 @@
 /**
- * Writes a state as the portable stream (snapshots/format.ts), in slices, while other writes
- * continue. The stream shows the state at the moment when the object was made. The compact
- * revision of that moment is pinned, so that the base and all later events stay readable. The
- * leases were copied.
+ * Serializes a state as the portable snapshot stream (snapshots/format.ts), in slices, while writes
+ * continue. The stream reflects the state at construction time: the leases are copied, and the
+ * compact revision is pinned so that the base and all later events stay readable.
  */
 import type { KvMachine } from "../machine/machine.ts";
 import { foundingState } from "./founding-state.ts";
@@ -26,12 +25,12 @@ import type { TableCursor } from "../table/table.ts";
 import { accountTexts, leaseOwnerText, writeAccountRecord } from "./account-records.ts";
 
 /**
- * The largest number of records that one slice looks at. So a slice may be shorter than asked for,
- * or even empty.
+ * Maximum number of records visited per slice. A slice can therefore be smaller than requested, or
+ * even empty.
  */
 const RECORDS_MAX = 1_024;
 
-/** readSnapshot() makes this object. Call read() until it returns undefined. Or call cancel(). */
+/** Created by readSnapshot(). Call read() until it returns undefined, or cancel(). */
 export class SnapshotReading {
   readonly #basis: SnapshotBasis;
   readonly #cursor: TableCursor;
@@ -62,11 +61,11 @@ export class SnapshotReading {
   }
 
   /**
-   * Returns the next slice in an ArrayBuffer of its own. It has at most `bytesMax` bytes, often
-   * fewer, and may be empty. Returns undefined after the last slice, when the pin is released.
+   * Returns the next slice in a dedicated ArrayBuffer. It has at most `bytesMax` bytes and may be
+   * empty. After the last slice, returns undefined, and the pin has been released.
    *
-   * No record is begun after `bytesWanted` bytes. If that is less than `bytesMax`, a record is
-   * seldom divided between two slices.
+   * No new record is started after `bytesWanted` bytes. Setting it below `bytesMax` means that
+   * records are rarely split across slices.
    */
   read(bytesMax: number, bytesWanted: number = bytesMax): Uint8Array<ArrayBuffer> | undefined {
     const writer = this.#writer;
@@ -82,8 +81,8 @@ export class SnapshotReading {
   }
 
   /**
-   * Makes the stream end before the first base record. What comes before it (leases, sessions,
-   * answers, accounts) has no revision. The caller must call cancel() afterwards.
+   * Ends the stream before the first base record, leaving only the unversioned state: leases,
+   * sessions, cached results and the auth store. The caller must call cancel() afterward.
    */
   onlyPreamble(): this {
     this.#isPreamble = true;
@@ -94,7 +93,6 @@ export class SnapshotReading {
     return this.#isPreamble && this.#phase === "base";
   }
 
-  /** Ends the reading early. */
   cancel(): void {
     this.#phase = "done";
     this.#sent = 0;
@@ -103,9 +101,9 @@ export class SnapshotReading {
   }
 
   /**
-   * The hash of the state, once everything is read. It is equal on members that have applied the
-   * same entries. The order of the leases in the stream differs between members, so their
-   * checksums are added up.
+   * The hash of the state, valid once the whole stream has been read. It is identical on members
+   * that have applied the same entries. Lease order differs between members, so lease checksums are
+   * combined by addition.
    */
   get hash(): number {
     return (this.#recordsCrc ^ Math.imul(this.#leasesSum, 0x9e37_79b1)) >>> 0;
@@ -278,22 +276,22 @@ export class SnapshotReading {
   }
 }
 
-/** Begins to read the present state in slices. It may only be called between entries. */
+/** Starts reading the current state in slices. Must be called between entries. */
 export function readSnapshot(machine: Pick<KvMachine, "copy">): SnapshotReading {
   return new SnapshotReading(machine.copy());
 }
 
 /**
- * Begins to read the state with which a new cluster is founded (founding-state.ts). It may only be
- * called between entries.
+ * Starts reading the bootstrap state for a new cluster (founding-state.ts). Must be called between
+ * entries.
  */
 export function readFounding(machine: KvMachine, bumpRevision: number): SnapshotReading {
   return new SnapshotReading(foundingState(machine.copy(), bumpRevision));
 }
 
 /**
- * Returns a hash that is equal on members that have applied the same entries. It reads the whole
- * state at once, so it is only for tests and checks. It may only be called between entries.
+ * Returns a hash that is identical on members that have applied the same entries. It reads the
+ * whole state synchronously, so use it only in tests and checks. Must be called between entries.
  */
 export function stateHash(machine: Pick<KvMachine, "copy">): number {
   const reading = readSnapshot(machine);

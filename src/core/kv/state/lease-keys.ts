@@ -1,7 +1,7 @@
 /**
- * The keys of one lease in the order of their bytes, found in slices. First the records are
- * gathered, then sorted. The records must not change until the last one is taken: either nothing
- * is written in the meantime, or a pin holds their revision. This object changes nothing.
+ * Lists the keys of one lease in byte order, collecting and then sorting the records in slices. The
+ * records must not change until the last one has been consumed, so either nothing is written in the
+ * meantime or their revision is pinned. This object is read-only.
  */
 import { compareBytes } from "../../bytes.ts";
 import type { LeaseRefs } from "./lease-table.ts";
@@ -26,14 +26,14 @@ export class LeaseKeys {
     this.#gathered = new Float64Array(refs.count);
   }
 
-  /** Gathers all records now, so that the lease may change afterwards. */
+  /** Collects all records immediately, so that the lease is free to change afterward. */
   gather(): void {
     this.#gatherSome(this.count);
   }
 
   /**
-   * Works on up to `budget` records and comparisons and returns what is left of the budget. If
-   * that is above 0, next() may be called.
+   * Processes up to `budget` records and comparisons, and returns the remaining budget. If that is
+   * positive, next() may be called.
    */
   prepare(budget: number): number {
     let left = budget;
@@ -45,8 +45,8 @@ export class LeaseKeys {
       this.#sort ??= new SlicedSort(this.count, (one, other) =>
         compareBytes(table.key(gathered[one]!), table.key(gathered[other]!)),
       );
-      // The sort does not tell how many comparisons it made. If it did not finish, it has used all
-      // of them.
+      // The sort does not report its comparison count. If it is unfinished, it used the whole
+      // budget.
       if (!this.#sort.step(left)) return 0;
     }
     this.#sorted = true;

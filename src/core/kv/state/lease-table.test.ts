@@ -5,7 +5,7 @@ import { LEASE_GRANTED, LEASE_OF_PUT, LeaseTable } from "./lease-table.ts";
 
 const idOf = (number: number): string => (number + 1).toString(16).padStart(16, "0");
 
-test("leases end in the order of their times and ids, whatever was added and removed", () => {
+test("leases expire in order of deadline and ID after any additions and removals", () => {
   const step = fc.record({ id: fc.nat(30), dueMs: fc.nat(10), remove: fc.boolean() });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
@@ -43,7 +43,7 @@ test("leases end in the order of their times and ids, whatever was added and rem
   );
 });
 
-test("a lease that a put made ends with its last key, a granted one does not", () => {
+test("a lease created by a put ends with its last key, but a granted one does not", () => {
   for (const kind of [LEASE_OF_PUT, LEASE_GRANTED]) {
     const table = new LeaseTable();
     const id = idOf(1);
@@ -63,7 +63,7 @@ test("a lease that a put made ends with its last key, a granted one does not", (
   }
 });
 
-test("no lease ends while a state is restored", () => {
+test("no lease ends while a state is being restored", () => {
   const table = new LeaseTable();
   table.restore();
   table.add({ id: idOf(1), ttlMs: 1, dueMs: 1, kind: LEASE_OF_PUT });
@@ -75,7 +75,7 @@ test("no lease ends while a state is restored", () => {
   assert.equal(table.has(idOf(1)), false);
 });
 
-test("a renewed lease has its whole time again, a lease that is due cannot be renewed, and the order stays right", () => {
+test("renewal restores the full TTL and preserves expiry order, and an expired lease cannot be renewed", () => {
   const ids = Array.from({ length: 50 }, (_, at) => idOf(at));
   const renewal = fc.record({ id: fc.constantFrom(...ids), passMs: fc.nat(3) });
   fc.assert(

@@ -1,13 +1,12 @@
 /**
- * The leases: their ids, the readings of the lease clock at which they end, and the keys that end
- * with them.
+ * The lease table: each lease's ID, its deadline on the lease clock, and its attached keys.
  *
- * The data are in columns of typed arrays. So a million leases are not a million objects, and a
- * snapshot can copy them at once. A binary heap finds the leases that are due. It is sorted by the
- * time and then by the id, so that all members end leases in the same order.
+ * The data is stored by column in typed arrays, so a million leases do not need a million objects
+ * and a snapshot can copy them in one step. A binary heap finds the leases that are due. It is
+ * ordered by deadline and then by ID, so all members expire leases in the same order.
  *
- * A lease that a put made for itself (`ttlMs`) ends with its last key. A lease that was granted to
- * a client ends when it is due or revoked.
+ * A lease created implicitly by a put (`ttlMs`) is removed with its last key. A lease granted to a
+ * client lasts until it expires or is revoked.
  */
 import { LEASES_MAX } from "../limits.ts";
 import { assert } from "../../assert.ts";
@@ -15,19 +14,15 @@ import { leaseFromWords, leaseHigh, leaseLow } from "../table/lease-id.ts";
 import { RecordSet } from "../table/record-set.ts";
 import type { RecordRef } from "../table/table.ts";
 
-/**
- * The number of maps that share the lookup. One large map would cause a long pause whenever it
- * grows.
- */
+/** The lookup map is sharded because a single large map would cause a long pause on every resize. */
 const SHARDS = 64;
 const NO_SLOT = 0xffff_ffff;
 const NO_REFS: readonly RecordRef[] = [];
 
-/** How a lease began, which decides how it ends. The numbers are also the codes in snapshots. */
+/** How a lease was created, which determines when it is removed. Also the codes used in snapshots. */
 export const LEASE_GRANTED = 0;
 export const LEASE_OF_PUT = 1;
 
-/** A lease that is to be added. */
 export interface NewLease {
   readonly id: string;
   readonly ttlMs: number;
@@ -38,7 +33,7 @@ export interface NewLease {
   readonly owner?: string | undefined;
 }
 
-/** Copies of the columns at one moment. */
+/** A point-in-time copy of the columns. */
 export interface LeaseColumns {
   readonly count: number;
   readonly idHigh: Uint32Array;
@@ -67,8 +62,8 @@ const NO_LEASE_REFS: LeaseRefs = { count: 0, refs: NO_REFS };
 export class LeaseTable {
   readonly #slots: Map<string, number>[] = [];
   /**
-   * The slots, ordered as a heap with the earliest lease first. The first `#size` elements are in
-   * use. The slots behind them are free.
+   * A min-heap of slots, ordered by deadline. The first `#size` elements are in use, and the rest
+   * are free slots.
    */
   #heap: Uint32Array = new Uint32Array(0);
   #heapAt: Uint32Array = new Uint32Array(0);
@@ -77,7 +72,7 @@ export class LeaseTable {
   #ttlMs: Float64Array = new Float64Array(0);
   #dueMs: Float64Array = new Float64Array(0);
   #kinds: Uint8Array = new Uint8Array(0);
-  /** The newest record of the lease's only key. It is 0 if the lease has no key or several. */
+  /** The newest record of the lease's only key, or 0 if it has none or several. */
   #only: Float64Array = new Float64Array(0);
   /** The newest records of the keys, for a lease that has had more than one. */
   readonly #several: Map<number, RecordSet> = new Map();
@@ -86,8 +81,8 @@ export class LeaseTable {
   readonly #tallies: Map<string, OwnerTally> = new Map();
   #size = 0;
   /**
-   * It is true while a state is restored. The leases are then those of the state's end, so none
-   * may end before that.
+   * True during a restore. The table then holds the leases of the final state, so none may be
+   * removed while events are replayed.
    */
   #restoring = false;
 
@@ -113,32 +108,29 @@ export class LeaseTable {
   }
 
   /**
-   * Tells whether the lease exists and is not due. A lease that is due counts as ended, even if
-   * its keys are deleted a little later.
+   * Returns whether the lease exists and is not due. A due lease counts as expired even though its
+   * keys are deleted slightly later.
    */
   isLive(id: string, clockMs: number): boolean {
     const slot = this.#shard(id).get(id);
     return slot !== undefined && this.#dueMs[slot]! > clockMs;
   }
 
-  /** Returns the time to live, or undefined if the lease does not exist. */
+  /** Returns the lease's TTL, or undefined if it does not exist. */
   ttlOf(id: string): number | undefined {
     const slot = this.#shard(id).get(id);
     return slot === undefined ? undefined : this.#ttlMs[slot]!;
   }
 
-  /**
-   * Returns the reading of the lease clock at which the lease ends, or undefined if it does not
-   * exist.
-   */
+  /** Returns the lease's deadline on the lease clock, or undefined if it does not exist. */
   dueOf(id: string): number | undefined {
     const slot = this.#shard(id).get(id);
     return slot === undefined ? undefined : this.#dueMs[slot]!;
   }
 
   /**
-   * Gives a live lease its whole time again and returns its time to live. Returns 0 if the lease
-   * does not exist or is due: a lease that is due cannot be renewed.
+   * Resets a live lease to its full TTL and returns that TTL. Returns 0 if the lease does not exist
+   * or is already due, since a due lease cannot be renewed.
    */
   renew(id: string, clockMs: number): number {
     const slot = this.#shard(id).get(id);
@@ -149,12 +141,12 @@ export class LeaseTable {
     return ttlMs;
   }
 
-  /** The reading at which the next lease ends, or undefined if there are no leases. */
+  /** The earliest deadline, or undefined if there are no leases. */
   get nextDue(): number | undefined {
     return this.#size === 0 ? undefined : this.#dueMs[this.#heap[0]!];
   }
 
-  /** Adds a lease. The id must be new, and `count` must be below LEASES_MAX. */
+  /** Adds a lease. The ID must be new, and `count` must be below LEASES_MAX. */
   add(lease: NewLease): void {
     assert(!this.has(lease.id) && this.#size < LEASES_MAX, "a lease that is added is new and finds room");
     if (this.#size === this.#heap.length) this.#grow();
@@ -187,8 +179,8 @@ export class LeaseTable {
   }
 
   /**
-   * Adds a key to a lease. `ref` is the newest record of the key and names this lease. If the
-   * lease does not exist, nothing happens.
+   * Attaches a key to a lease. `ref` is the key's newest record and refers to this lease. Does
+   * nothing if the lease does not exist.
    */
   attach(id: string, ref: RecordRef): void {
     const slot = this.#shard(id).get(id);
@@ -211,8 +203,8 @@ export class LeaseTable {
   }
 
   /**
-   * Removes a key from a lease. `ref` was the newest record of the key until now. A lease that a
-   * put made ends with its last key.
+   * Detaches a key from a lease. `ref` is the record that was just superseded. A lease created by a
+   * put is removed with its last key.
    */
   detach(id: string, ref: RecordRef): void {
     const slot = this.#shard(id).get(id);
@@ -228,7 +220,7 @@ export class LeaseTable {
     if (this.#kinds[slot] === LEASE_OF_PUT && !this.#restoring) this.#remove(id, slot);
   }
 
-  /** Returns the first lease that is due at this reading, or undefined. */
+  /** Returns the first lease that is due at this clock reading, or undefined. */
   due(clockMs: number): string | undefined {
     if (this.#size === 0) return undefined;
     const slot = this.#heap[0]!;
@@ -279,16 +271,16 @@ export class LeaseTable {
   }
 
   /**
-   * Begins to restore a state from a snapshot: leases are added, and keys attached and detached.
-   * settle() ends it.
+   * Starts a restore from a snapshot, during which leases are added and keys are attached and
+   * detached. settle() completes it.
    */
   restore(): void {
     this.#restoring = true;
   }
 
   /**
-   * Ends the restoring. Returns false if a lease that a put made has no key, because no state
-   * contains such a lease.
+   * Completes a restore. Returns false if a lease created by a put has no keys, which cannot happen
+   * in a valid state.
    */
   settle(): boolean {
     this.#restoring = false;
@@ -398,7 +390,7 @@ export class LeaseTable {
   }
 }
 
-/** Returns the reading at which a lease ends that begins or is renewed now. */
+/** Returns the deadline of a lease that is granted or renewed now. */
 export function dueAfter(clockMs: number, ttlMs: number): number {
   return Math.min(clockMs + ttlMs, Number.MAX_SAFE_INTEGER);
 }

@@ -45,7 +45,7 @@ const change: fc.Arbitrary<AccountChange> = fc.oneof(
   fc.record({ kind: fc.constant("deleteUser"), user }),
   fc.record({ kind: fc.constant("addUser"), user, hash: fc.constant(undefined), roles: fc.constant(["p"]) }),
   fc.record({ kind: fc.constant("deleteRole"), role: fc.constant("q") }),
-  // So many ranges stand in the index as one span.
+  // This many ranges are indexed as a single span.
   fc.uniqueArray(key, { minLength: 18, maxLength: 22 }).map((keys): AccountChange => {
     return { kind: "addRole", role: "q", grants: keys.map((one) => ["readwrite", one, ""]) };
   }),
@@ -117,7 +117,10 @@ const action = fc.oneof(
   fc.constantFrom("restore", "expire", "compact"),
 );
 
-/** Applies one command, a record at a time, and returns its refusal. Auth is off, so it needs no rights. */
+/**
+ * Applies one command a record at a time and returns its rejection. Auth is disabled, so no
+ * permissions are required.
+ */
 function run(machine: KvMachine, build: Build, name?: string): Refusal | undefined {
   const { record, count } = batchOf((batch) => {
     build(batch);
@@ -146,7 +149,7 @@ function restored(machine: KvMachine): KvMachine {
   return copy;
 }
 
-/** Looks at every key. `accounts` are those by which a user's keys are found. */
+/** Counts by scanning every key. `accounts` is the auth store that determines a user's keys. */
 function recount({ table }: KvMachine, { accounts }: KvMachine, { of }: AccountLimit): { keys: number; bytes: number } {
   const amount = { keys: 0, bytes: 0 };
   const cursor = table.cursor({ start: new Uint8Array(0), end: undefined }, "ascending", "live");
@@ -161,7 +164,7 @@ function recount({ table }: KvMachine, { accounts }: KvMachine, { of }: AccountL
   return amount;
 }
 
-/** Finds out what a write would exceed, by doing it on a copy that has no limits. */
+/** Determines which limit a write would exceed by applying it to a copy without limits. */
 function expectedExcess(machine: KvMachine, build: Build, name: string | undefined): Refusal | undefined {
   const limits = [...machine.accounts.limits.all()].toSorted((one, other) => one.slot - other.slot);
   if (limits.length === 0) return undefined;
@@ -181,7 +184,7 @@ function expectedExcess(machine: KvMachine, build: Build, name: string | undefin
   return undefined;
 }
 
-test("limits count what a simple recount finds, and refuse just the writes that would grow beyond them", () => {
+test("usage matches a full recount, and exactly the writes that would exceed a limit are rejected", () => {
   const refused = new Set<string>();
   const property = fc.property(fc.array(action, { minLength: 30, maxLength: 60 }), grant, (actions, first) => {
     let machine = newMachine();
@@ -214,7 +217,7 @@ test("limits count what a simple recount finds, and refuse just the writes that 
   assert.equal(refused.size, 4, "keys and bytes of users and of prefixes were all exceeded");
 });
 
-test("a transaction may replace the keys of a full prefix, and a key that it deletes twice makes room once", () => {
+test("a transaction can replace the keys of a full prefix, and a key deleted twice is credited once", () => {
   const machine = newMachine();
   run(machine, txnOf([put("a1", bytes("")), put("a2", bytes(""))]));
   run(machine, changing({ kind: "setLimits", of: { prefix: "a" }, values: { keysMax: 2 } }));
@@ -224,7 +227,7 @@ test("a transaction may replace the keys of a full prefix, and a key that it del
   assert.equal(run(machine, txnOf([...puts, remove("a1"), remove("a2")])), undefined);
 });
 
-test("a user with many ranges does not count the keys between them", () => {
+test("a user with many ranges is not charged for the keys between them", () => {
   const machine = newMachine();
   const grants = Array.from({ length: 20 }, (_, at): Grant => ["write", `k${at}`, ""]);
   run(machine, changing({ kind: "addRole", role: "many", grants }));
@@ -235,7 +238,7 @@ test("a user with many ranges does not count the keys between them", () => {
   assert.deepEqual(codes, [undefined, undefined, "keysLimit"]);
 });
 
-test("the keys that a new limit finds are counted in slices, before the next command", () => {
+test("existing keys under a new limit are counted in slices before the next command", () => {
   const machine = newMachine();
   apply(machine, (batch) => {
     for (let at = 0; at < 5_000; at++) batch.put(bytes(`a${at}`), bytes(""));
@@ -253,7 +256,7 @@ test("the keys that a new limit finds are counted in slices, before the next com
   assert.equal(reader.refusal?.used, 5_000);
 });
 
-test("the number of limits has a bound, and a limit that is removed makes room", () => {
+test("the number of limits is capped, and removing one frees its slot", () => {
   const machine = newMachine();
   const set = (prefix: string, keysMax?: number): string | undefined =>
     run(machine, changing({ kind: "setLimits", of: { prefix }, values: { keysMax } }))?.code;

@@ -1,7 +1,8 @@
 /**
- * Counts the live keys and their bytes for each limit that bounds them. A prefix counts the keys under
- * it, and a user those that it may write. So the counts follow from the data and the accounts alone.
- * They are equal on all members, and no snapshot needs to hold them.
+ * Tracks the number and size of the live keys under each key or byte limit. A prefix limit counts
+ * the keys under the prefix, and a user limit counts the keys that the user may write. The tallies
+ * derive solely from the data and the auth store, so they are identical on all members and are not
+ * stored in snapshots.
  */
 import { mapKey, type KeyInterval } from "../../bytes.ts";
 import { intervalOfPrefix, type AccountLimit } from "../accounts/account-limits.ts";
@@ -12,11 +13,11 @@ import type { LimitExcess } from "../refusals.ts";
 import { IntervalIndex } from "../table/interval-index.ts";
 import type { RecordRef, Table, TableCursor } from "../table/table.ts";
 
-/** A user with more ranges stands in the index with one span around all of them. */
+/** A user with more ranges than this is indexed by a single span that encloses them all. */
 const SPANS_MAX = 16;
 const ALL_KEYS: readonly KeyCover[] = [new KeyCover([["write", "\0", "\0"]], "write")];
 
-/** A number of keys, and the bytes of these keys and of their values. */
+/** A key count, and the total size of those keys and their values. */
 export interface Amount {
   keys: number;
   bytes: number;
@@ -24,15 +25,15 @@ export interface Amount {
 
 export interface LimitTally extends Amount {
   limit: AccountLimit;
-  /** It is false until the keys that were there before are counted. */
+  /** False until the preexisting keys have been counted. */
   isCounted: boolean;
   readonly covers: readonly KeyCover[];
-  /** They do not overlap. If `isExact` is false, they have keys that the covers do not have. */
+  /** Disjoint spans. If `isExact` is false, they also include keys outside `covers`. */
   readonly spans: readonly Span[];
   readonly isExact: boolean;
 }
 
-/** Walks over the live keys of some spans, and meets each key once. */
+/** Iterates over the live keys in a set of spans, visiting each key once. */
 export class SpanWalk {
   readonly #table: Table;
   readonly #spans: Span[];
@@ -56,13 +57,13 @@ export class SpanWalk {
   }
 }
 
-/** Each state has one. After a change of the accounts call follow(), and then count() while `isCounting`. */
+/** One per state. After an auth store change, call follow(), then count() while `isCounting`. */
 export class LimitTallies {
-  /** While this is false, nobody needs to call any method but follow(). */
+  /** While false, only follow() needs to be called. */
   isActive = false;
   readonly #accounts: Accounts;
   readonly #table: Table;
-  /** The keys of the map are the slots of the limits. */
+  /** Keyed by the limit's slot. */
   readonly #tallies = new Map<number, LimitTally>();
   readonly #index = new IntervalIndex<Set<LimitTally>>();
   #walk: SpanWalk | undefined = undefined;
@@ -76,13 +77,13 @@ export class LimitTallies {
     return this.#walk !== undefined;
   }
 
-  /** Returns undefined if the limit bounds neither keys nor bytes, or while they are counted. */
+  /** Returns undefined if the limit covers neither keys nor bytes, or if counting is still in progress. */
   amountOf({ slot }: AccountLimit): Readonly<Amount> | undefined {
     const tally = this.#tallies.get(slot);
     return tally?.isCounted === true ? tally : undefined;
   }
 
-  /** Takes over one change of the accounts. All tallies whose keys have changed share one walk. */
+  /** Updates the tallies after an auth store change. All tallies whose key set changed share one scan. */
   follow(): void {
     const { limits } = this.#accounts;
     for (const tally of this.#tallies.values()) {
@@ -96,7 +97,7 @@ export class LimitTallies {
     this.isActive = this.#tallies.size > 0;
   }
 
-  /** Counts up to `budget` keys, and returns what is left of the budget. */
+  /** Counts up to `budget` keys and returns the remaining budget. */
   count(budget: number): number {
     const walk = this.#walk!;
     const table = this.#table;
@@ -124,7 +125,7 @@ export class LimitTallies {
     return found;
   }
 
-  /** Must be called for each put and each deletion. The numbers may be negative. */
+  /** Must be called for every put and deletion. The deltas may be negative. */
   note(key: Uint8Array, keys: number, bytes: number): void {
     for (const tally of this.of(key)) grow(tally, keys, bytes);
   }
@@ -139,7 +140,7 @@ export class LimitTallies {
     return roles.flatMap((name) => this.#accounts.role(name)?.write ?? []).filter(({ size }) => size > 0);
   }
 
-  /** A role gets new covers whenever it changes, so they need not be compared by their keys. */
+  /** A role gets new covers whenever it changes, so comparing them by identity is enough. */
   #hasSameKeys({ limit, covers }: LimitTally): boolean {
     if ("prefix" in limit.of) return true;
     const present = this.#coversOf(limit);
@@ -172,12 +173,18 @@ export class LimitTallies {
   }
 }
 
-/** Tells whether the limit holds for a write of this user. `user` is undefined if no account writes. */
+/**
+ * Returns whether the limit applies to a write by this user. `user` is undefined unless the writer
+ * is a user in the auth store.
+ */
 export function holdsFor({ limit: { of } }: LimitTally, user: string | undefined): boolean {
   return "prefix" in of || of.user === user;
 }
 
-/** Returns why the tally may not grow by so much. What does not grow may stay above its limit. */
+/**
+ * Returns the limit that this growth would exceed, if any. Usage that does not grow may stay above
+ * its limit.
+ */
 export function excessOf({ limit, keys, bytes }: LimitTally, growth: Readonly<Amount>): LimitExcess | undefined {
   const { keysMax = Infinity, bytesMax = Infinity } = limit.values;
   if (growth.keys > 0 && keys + growth.keys > keysMax) return { code: "keysLimit", used: keys, max: keysMax, of: limit.of };

@@ -29,7 +29,7 @@ function applied(table: SessionTable, sequence: number, acked = 0, bytes?: Uint8
   table.remember(1, 0, 0, 100 + sequence, bytes);
 }
 
-test("a command is applied once, and gets the same answer when it arrives again", () => {
+test("a command is applied once, and a retry gets the same response", () => {
   const table = opened(8);
   assert.equal(begin(table, 3), SESSION_APPLY);
   table.remember(2, 5, 3, 77, Uint8Array.of(1, 2));
@@ -40,7 +40,7 @@ test("a command is applied once, and gets the same answer when it arrives again"
   assert.equal(begin(table, 2), SESSION_APPLY, "a command with a lower number may still arrive");
 });
 
-test("the window has a last number, and moves when answers are acknowledged", () => {
+test("the window is bounded, and advances as responses are acknowledged", () => {
   const table = opened(8);
   assert.equal(begin(table, 8), SESSION_APPLY);
   assert.equal(begin(table, 9), SESSION_WINDOW);
@@ -50,7 +50,7 @@ test("the window has a last number, and moves when answers are acknowledged", ()
   assert.equal(begin(table, 2), SESSION_APPLY, "a lower acknowledgement does not move the window back");
 });
 
-test("an acknowledged command and its answer are forgotten", () => {
+test("an acknowledged command and its response are discarded", () => {
   const table = opened(4);
   applied(table, 1, 0, new Uint8Array(100));
   applied(table, 2, 0, new Uint8Array(10));
@@ -58,13 +58,13 @@ test("an acknowledged command and its answer are forgotten", () => {
   applied(table, 3, 1);
   assert.equal(table.answerBytes, 10 + ANSWER_OVERHEAD_BYTES);
   assert.equal(begin(table, 2), SESSION_ANSWERED);
-  // This number is far above all earlier ones.
+  // A sequence number far above all earlier ones.
   assert.equal(begin(table, 1e15, 1e15 - 1), SESSION_APPLY);
   assert.equal(table.answerBytes, 0);
   assert.equal(begin(table, 2), SESSION_WINDOW);
 });
 
-test("numbers that make no sense are refused, and change nothing", () => {
+test("invalid sequence numbers are rejected and change nothing", () => {
   const table = opened(4);
   for (const [sequence, acked] of [
     [0, 0],
@@ -85,7 +85,7 @@ test("numbers that make no sense are refused, and change nothing", () => {
   assert.equal(begin(table, 1), SESSION_APPLY);
 });
 
-test("a session ends when its life has passed since its last command, and does not return", () => {
+test("a session expires for good once it has been idle for its lifetime", () => {
   const table = opened(4);
   assert.equal(begin(table, 1, 0, 9_999), SESSION_APPLY);
   table.expire(19_998);
@@ -97,7 +97,7 @@ test("a session ends when its life has passed since its last command, and does n
   assert.equal(begin(table, 1, 0, 1), SESSION_GONE);
 });
 
-test("closing a session removes it with its answers and leaves the others", () => {
+test("closing a session removes it and its responses, leaving other sessions intact", () => {
   const table = opened(4);
   table.open({ high: 7, low: 1, window: 8, lifeMs: LIFE_MS }, 0);
   applied(table, 1, 0, new Uint8Array(50));
@@ -110,7 +110,7 @@ test("closing a session removes it with its answers and leaves the others", () =
   assert.equal(table.begin({ high: 7, low: 1, sequence: 2, acked: 0 }, 0), SESSION_ANSWERED);
 });
 
-test("the numbers of sessions and slots are bounded", () => {
+test("the numbers of sessions and slots are limited", () => {
   const table = new SessionTable();
   for (let low = 1; low <= SESSIONS_MAX; low++)
     assert.equal(table.open({ high: 0, low, window: 1, lifeMs: LIFE_MS }, 0), undefined);
@@ -125,7 +125,7 @@ test("the numbers of sessions and slots are bounded", () => {
   assert.equal(wide.open({ high: 1, low: 1, window: 1, lifeMs: LIFE_MS }, 0), "sessionSlotsMax");
 });
 
-test("the oldest answers of all sessions are dropped first, and are marked as dropped", () => {
+test("the oldest responses across all sessions are evicted first and marked as dropped", () => {
   const table = opened(SESSION_WINDOW_MAX);
   table.open({ high: 0, low: 2, window: SESSION_WINDOW_MAX, lifeMs: LIFE_MS }, 0);
   const bytes = new Uint8Array(4_096);
@@ -145,7 +145,7 @@ test("the oldest answers of all sessions are dropped first, and are marked as dr
   assert(table.answerBytes <= ANSWERS_BYTES_MAX);
 });
 
-test("each command keeps its answer while the window fills in any order", () => {
+test("each command keeps its response while the window fills in any order", () => {
   const table = opened(SESSION_WINDOW_MAX);
   const order = [70, 3, 200, 64, 65, 1, 1_000, 40_000, SESSION_WINDOW_MAX, 2];
   for (const sequence of order) applied(table, sequence, 0, Uint8Array.of(sequence & 0xff, sequence >> 8));

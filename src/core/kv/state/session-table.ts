@@ -1,21 +1,22 @@
 /**
- * The sessions of clients. A session remembers which of its numbered commands were applied and
- * what was answered. A command that arrives a second time gets the first answer and is not applied
- * again. Sessions are part of the state: members that applied the same entries hold the same
- * sessions.
+ * Client sessions, which deduplicate writes. A session records which of its sequenced commands were
+ * applied, along with their results, so a duplicate gets the original result instead of being
+ * applied again. Sessions are replicated state: members that have applied the same entries hold the
+ * same sessions.
  *
- * The client numbers its commands from 1. With each command it sends `acked`: it needs no answers
- * up to that number any more. The numbers above `acked` are the window. In the window each command
- * is applied once, in whatever order they arrive. Outside the window no command is applied.
+ * The client numbers its commands from 1. Each command carries `acked`, the sequence number through
+ * which the client no longer needs results. The window is the range of numbers above `acked`. A
+ * command inside the window is applied once, regardless of arrival order, and a command outside it
+ * is never applied.
  *
- * A session ends if it was not used for its life, measured on the lease clock, or if its client
- * closes it. Its id is never used again.
+ * A session lasts until its client closes it or it reaches its idle timeout, measured on the lease
+ * clock. Its ID is never reused.
  *
- *   slot of a command in its session's ring:
- *     u32 op | refusal << 8 | flags << 16, or 0 for a command not seen yet;  f64 revision
+ *   a command's slot in its session's ring:
+ *     u32 op | rejection << 8 | flags << 16, or 0 for a command not yet seen;  f64 revision
  *
- * An answer that has more than that is kept as bytes beside the slot. All sessions share one list
- * of such answers, and the oldest are dropped to make room.
+ * If a result contains more than that, its body is cached alongside the slot. All sessions share
+ * one list of these bodies, and the oldest are evicted to free space.
  */
 import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
@@ -29,19 +30,19 @@ export const SESSION_GONE = 2;
 export const SESSION_WINDOW = 3;
 export const SESSION_MALFORMED = 4;
 
-/** Flags of a slot: the bytes of the answer are kept, or they were too many to keep. */
+/** Slot flags: the result's body is cached, or was too large to cache. */
 export const KEPT_BYTES = 64;
 export const KEPT_NOT = 128;
 
 const CAPACITY_MIN = 64;
 /**
- * The highest number that a command may have. The numbers of the further commands in its batch are
- * then still safe integers.
+ * The highest valid sequence number, chosen so that the numbers of the remaining commands in its
+ * batch are still safe integers.
  */
 export const SEQUENCE_MAX: number = Number.MAX_SAFE_INTEGER - 65_536;
 const NO_BYTES = new Uint8Array(0);
 
-/** The bytes of an answer, as an element of the list of all such answers. They never change. */
+/** The immutable body of a cached result, as a node in the list of all such bodies. */
 export interface KeptAnswer {
   readonly session: Session;
   readonly sequence: number;
@@ -50,33 +51,30 @@ export interface KeptAnswer {
   newer: KeptAnswer | undefined;
 }
 
-/** One session. Only its table changes it. */
+/** A session. Only its table may modify it. */
 export interface Session {
   readonly high: number;
   readonly low: number;
   readonly window: number;
   readonly lifeMs: number;
-  /**
-   * Names the caller that has opened the session of a client (sessionOwnerOf). Nobody else gets
-   * its answers.
-   */
+  /** The caller that opened this client session (sessionOwnerOf). No other caller can read its results. */
   owner: string;
   dueMs: number;
   acked: number;
-  /** The highest number that has an answer. */
+  /** The highest sequence number that has a result. */
   highest: number;
   /**
-   * A ring for the numbers above `acked`. Its length is a power of two, just large enough for the
-   * numbers seen so far.
+   * A ring buffer for the sequence numbers above `acked`. Its length is a power of two, just large
+   * enough for the numbers seen so far.
    */
   what: Uint32Array;
   revision: Float64Array;
   answers: (KeptAnswer | undefined)[];
-  /** Another session whose id has the same low word. */
+  /** The next session whose ID has the same low word. */
   next: Session | undefined;
 }
 
-/** The content of a table at one moment. The answers are in the order in which they were given. */
+/** A point-in-time copy of the table. Results are ordered oldest first. */
 export interface SessionsCopy {
   readonly sessions: readonly Readonly<Session>[];
   readonly answers: readonly KeptAnswer[];
@@ -87,10 +85,11 @@ export class SessionTable {
   /** The sessions in the order in which they were opened. */
   readonly #all: Set<Session> = new Set();
   readonly #byLow: Map<number, Session> = new Map();
-  /** The session that was used last. */
+  /** The most recently used session. */
   #last: Session | undefined = undefined;
   /**
-   * The number of the command that begin() judged last, and the position of its slot in the ring.
+   * The sequence number of the last command that begin() checked, and the position of its slot in
+   * the ring.
    */
   #sequence = 0;
   #at = 0;
@@ -98,26 +97,26 @@ export class SessionTable {
   #oldest: KeptAnswer | undefined = undefined;
   #newest: KeptAnswer | undefined = undefined;
   #answersUsed = 0;
-  /** No session ends before this reading. */
+  /** No session expires before this clock reading. */
   #dueFrom: number = Number.POSITIVE_INFINITY;
 
   get count(): number {
     return this.#all.size;
   }
 
-  /** The windows of all sessions together. */
+  /** The sum of all session windows. */
   get slots(): number {
     return this.#slotsUsed;
   }
 
-  /** The kept answers in bytes, with their overhead. */
+  /** The size of the cached results in bytes, including overhead. */
   get answerBytes(): number {
     return this.#answersUsed;
   }
 
   /**
-   * Opens a session, or returns why it is refused. The id, in two words, must be new. With this
-   * session, the table may fill `share` of its bounds.
+   * Opens a session, or returns the reason for rejecting it. The two-word ID must be new. `share`
+   * is the fraction of its limits that the table may use, including this session.
    */
   open(
     {
@@ -161,12 +160,12 @@ export class SessionTable {
     return count;
   }
 
-  /** Gives all sessions of one owner to another one. */
+  /** Transfers all of one owner's sessions to another owner. */
   replaceOwner(owner: string, by: string): void {
     for (const session of this.#all) if (session.owner === owner) session.owner = by;
   }
 
-  /** Ends the sessions that are due. */
+  /** Expires the sessions that are due. */
   expire(clockMs: number): void {
     if (clockMs < this.#dueFrom) return;
     this.#dueFrom = Number.POSITIVE_INFINITY;
@@ -177,9 +176,9 @@ export class SessionTable {
   }
 
   /**
-   * Judges a command. SESSION_APPLY: the caller applies it and then calls remember().
-   * SESSION_ANSWERED: it was applied before, and the fields answered* hold its answer. All other
-   * verdicts say why it is not applied.
+   * Checks a command against its session. On SESSION_APPLY, the caller applies it and then calls
+   * remember(). SESSION_ANSWERED means a duplicate, whose result is in the answered* fields. Any
+   * other verdict is a reason not to apply it.
    */
   begin({ high, low, sequence, acked }: BatchSession, clockMs: number): number {
     const session = this.#find(high, low);
@@ -192,8 +191,8 @@ export class SessionTable {
   }
 
   /**
-   * Judges the command that follows one that begin() has judged, with the same `acked` and at the
-   * same time. Its session must be the one that was used last.
+   * Checks a command that follows one checked by begin(), with the same `acked` and clock reading.
+   * It must belong to the most recently used session.
    */
   beginNext(sequence: number): number {
     const session = this.#last!;
@@ -207,15 +206,15 @@ export class SessionTable {
     return what[at] === 0 ? SESSION_APPLY : SESSION_ANSWERED;
   }
 
-  /** Tells whether this is the session that was used last, so that beginNext() may be called. */
+  /** Returns whether this is the most recently used session, in which case beginNext() may be called. */
   isLast(high: number, low: number): boolean {
     const last = this.#last;
     return last !== undefined && last.low === low && last.high === high;
   }
 
   /**
-   * Stores the answer of the command that begin() judged last. The table takes over `bytes`. They
-   * are empty if the other arguments say everything.
+   * Caches the result of the last command that begin() checked. The table takes ownership of
+   * `bytes`, which is empty if the other arguments describe the whole result.
    */
   remember(op: number, refusal: number, flags: number, revision: number, bytes: Uint8Array = NO_BYTES): void {
     const session = this.#last;
@@ -228,9 +227,7 @@ export class SessionTable {
     if (bytes.length > 0) this.#keep(session, sequence, bytes);
   }
 
-  /**
-   * Stores the answer of a command that was applied, if the revision is all there is to remember.
-   */
+  /** Caches the result of an applied command that consists of only a revision. */
   rememberRevision(op: number, revision: number): void {
     const session = this.#last!;
     const at = this.#at;
@@ -244,12 +241,12 @@ export class SessionTable {
     return this.#last!.what[this.#at]! & 0xff;
   }
 
-  /** The number of the refusal, or 0 if the command was applied. */
+  /** The numeric rejection code, or 0 if the command was applied. */
   get answeredRefusal(): number {
     return (this.#last!.what[this.#at]! >>> 8) & 0xff;
   }
 
-  /** The flags that were remembered, with KEPT_BYTES or KEPT_NOT. */
+  /** The cached flags, including KEPT_BYTES or KEPT_NOT. */
   get answeredFlags(): number {
     return this.#last!.what[this.#at]! >>> 16;
   }
@@ -262,7 +259,7 @@ export class SessionTable {
     return this.#last!.answers[this.#at]?.bytes ?? NO_BYTES;
   }
 
-  /** Returns a copy of the present state, which later changes do not affect. */
+  /** Returns a copy of the current state that is unaffected by later changes. */
   copy(): SessionsCopy {
     const sessions: Session[] = [];
     for (const session of this.#all) {
@@ -274,9 +271,7 @@ export class SessionTable {
     return { sessions, answers };
   }
 
-  /**
-   * Adds a session of a snapshot, without answers. Returns undefined if no state could hold it.
-   */
+  /** Restores a session from a snapshot, without its results. Returns undefined if it is invalid. */
   restore(session: {
     readonly high: number;
     readonly low: number;
@@ -291,10 +286,7 @@ export class SessionTable {
     return this.#add(session);
   }
 
-  /**
-   * Adds the answer with the next higher number that has one. Returns false if no state could hold
-   * it.
-   */
+  /** Restores a result slot. Slots must be restored in ascending order. Returns false if it is invalid. */
   restoreSlot(session: Session, sequence: number, what: number, revision: number): boolean {
     if (sequence <= Math.max(session.acked, session.highest) || sequence > session.acked + session.window || (what & 0xff) === 0)
       return false;
@@ -306,7 +298,7 @@ export class SessionTable {
     return true;
   }
 
-  /** Adds the bytes of an answer. Returns false if no state could hold them. */
+  /** Restores the body of a cached result. Returns false if it is invalid. */
   restoreAnswer(high: number, low: number, sequence: number, bytes: Uint8Array): boolean {
     const session = this.#find(high, low);
     if (session === undefined || sequence <= session.acked || sequence > session.highest || bytes.length === 0) return false;
@@ -316,7 +308,7 @@ export class SessionTable {
     return ((session.what[at]! >>> 16) & KEPT_BYTES) !== 0;
   }
 
-  /** Tells whether each answer has its bytes, if its slot says that they are kept. */
+  /** Whether every slot that claims a cached body actually has one. */
   get isWhole(): boolean {
     for (const session of this.#all) {
       for (let sequence = session.acked + 1; sequence <= session.highest; sequence++) {
@@ -428,7 +420,7 @@ function noAnswers(length: number): (KeptAnswer | undefined)[] {
   return new Array<KeptAnswer | undefined>(length).fill(undefined);
 }
 
-/** Makes a session's ring long enough for the command at this place of the window. */
+/** Grows a session's ring to fit the command at this position in the window. */
 function grow(session: Session, place: number): void {
   let length = session.what.length;
   while (length < place) length *= 2;

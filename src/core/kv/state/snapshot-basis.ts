@@ -4,7 +4,7 @@ import type { Pin } from "../table/pins.ts";
 import type { SessionsCopy } from "./session-table.ts";
 import type { Table } from "../table/table.ts";
 
-/** The parts of a machine's state at one moment that a snapshot is made from. */
+/** The point-in-time view of a state machine from which a snapshot is written. */
 export interface SnapshotBasis {
   readonly table: Table;
   readonly revision: number;
@@ -16,6 +16,6 @@ export interface SnapshotBasis {
   /** The results of Accounts.copy() and Authors.copy(). */
   readonly accounts: readonly string[];
   readonly authors: readonly (() => string)[];
-  /** Holds the compact revision. */
+  /** Pins the compact revision. */
   readonly pin: Pin;
 }

@@ -1,7 +1,7 @@
 /**
- * The data: records, leases and the account of history, which change together. Applying a command
- * and replaying the events of a snapshot both use this file, so that both lead to the same state.
- * It knows nothing of commands, results or entries.
+ * The MVCC data: records, leases and the history ledger, which change together. Applying a command
+ * and replaying a snapshot's events both go through this file, so both produce the same state. It
+ * knows nothing about commands, results or entries.
  */
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
 import { HistoryLedger, type HistoryLimits } from "../table/history-ledger.ts";
@@ -19,7 +19,7 @@ import { excessOf, holdsFor, LimitTallies, type Amount } from "./limit-tallies.t
 
 const NOTHING = new Uint8Array(0);
 
-/** One state, without what a machine knows of the log. */
+/** The replicated data, without the state machine's position in the log. */
 export class RevisionedData {
   readonly table: Table;
   readonly leases: LeaseTable = new LeaseTable();
@@ -29,11 +29,11 @@ export class RevisionedData {
   readonly leaseWriters: LeaseWriters = new LeaseWriters(this.accounts);
   readonly ledger: HistoryLedger;
   readonly tallies: LimitTallies;
-  /** The logical bytes of the live keys (docs/formats.md). */
+  /** Logical size of the live keys (docs/formats.md). */
   #liveByteCount: number = 0;
-  /** These objects are used again for each record. The table copies what it takes from them. */
+  /** Reused for every record. The table copies what it needs from them. */
   readonly #putRecord: { key: Uint8Array; value: Uint8Array; revision: number; lease: string | undefined };
-  /** Counts the keys with a lease that this object has deleted. It is no part of the replicated state. */
+  /** The number of leased keys that this object has deleted. Not replicated state. */
   leasedKeysDeleted = 0;
   readonly #deletedRecord: { key: Uint8Array; revision: number; cause: DeletionCause };
 
@@ -45,7 +45,7 @@ export class RevisionedData {
     this.#deletedRecord = { key: NOTHING, revision: 0, cause: "request" };
   }
 
-  /** Returns the key's newest record if the key is live, else 0. */
+  /** Returns the key's newest record if the key is live, otherwise 0. */
   live(key: Uint8Array): RecordRef {
     const ref = this.table.find(key);
     return ref !== 0 && this.table.version(ref) > 0 ? ref : 0;
@@ -56,8 +56,8 @@ export class RevisionedData {
   }
 
   /**
-   * Returns why a put would be refused, or undefined. The bounds belong to the replicated state,
-   * so every member refuses the same puts.
+   * Returns the reason for rejecting a put, or undefined. The limits are part of the replicated
+   * state, so every member rejects the same puts.
    */
   refusal(key: Uint8Array, valueBytes: number): "keysMax" | "dataBytesMax" | undefined {
     const bytes = RECORD_OVERHEAD_BYTES + key.length + valueBytes;
@@ -68,13 +68,13 @@ export class RevisionedData {
     return grown > 0 && this.#liveByteCount + grown > DATA_BYTES_MAX ? "dataBytesMax" : undefined;
   }
 
-  /** Returns why there is no room for this many more keys and logical bytes, or undefined. */
+  /** Returns the limit that this many more keys and logical bytes would exceed, or undefined. */
   lacksRoom(keys: number, bytes: number): "keysMax" | "dataBytesMax" | undefined {
     if (this.table.keys + keys > KEYS_MAX && keys > 0) return "keysMax";
     return this.#liveByteCount + bytes > DATA_BYTES_MAX && bytes > 0 ? "dataBytesMax" : undefined;
   }
 
-  /** Returns what a put would add to the keys, and to the bytes of keys and values. */
+  /** Returns how much a put would add to the key count and to the total size of keys and values. */
   growthOf(key: Uint8Array, valueBytes: number): Amount {
     const before = this.live(key);
     return before === 0
@@ -82,12 +82,15 @@ export class RevisionedData {
       : { keys: 0, bytes: valueBytes - this.table.valueBytes(before) };
   }
 
-  /** Returns the limit that a put would exceed, or undefined. `user` is undefined if no account writes. */
+  /**
+   * Returns the limit that a put would exceed, or undefined. `user` is undefined unless the writer
+   * is a user in the auth store.
+   */
   excess(key: Uint8Array, valueBytes: number, user: string | undefined): LimitExcess | undefined {
     const tallies = this.tallies.of(key).filter((tally) => holdsFor(tally, user));
     if (tallies.length === 0) return undefined;
     const growth = this.growthOf(key, valueBytes);
-    // The order in the index differs between members, and all must remember the same answer.
+    // Index order differs between members, but all must cache the same result.
     const [first] = tallies
       .filter((tally) => excessOf(tally, growth))
       .toSorted((one, other) => one.limit.slot - other.limit.slot);
@@ -117,13 +120,13 @@ export class RevisionedData {
     return quota !== undefined && this.leases.countOf(quota.owner) + count > quota.max;
   }
 
-  /** Counts a record that was restored into the table. */
+  /** Accounts for a record that was restored into the table. */
   restored(key: Uint8Array, value: Uint8Array): void {
     this.#liveByteCount += RECORD_OVERHEAD_BYTES + key.length + value.length;
     if (this.tallies.isActive) this.tallies.note(key, 1, key.length + value.length);
   }
 
-  /** Puts a key. Returns its live record from before, or 0 if there was none. */
+  /** Puts a key. Returns its previous live record, or 0 if there was none. */
   put(key: Uint8Array, value: Uint8Array, revision: number, lease: string | undefined): RecordRef {
     const putRecord = this.#putRecord;
     const { table } = this;
@@ -146,8 +149,8 @@ export class RevisionedData {
     this.ledger.add(revision, bytes);
     if (this.tallies.isActive)
       this.tallies.note(key, before === 0 ? 1 : 0, value.length + (before === 0 ? key.length : -table.valueBytes(before)));
-    // The new lease is attached before the old one is detached. They may be the same lease, which
-    // must not end in between.
+    // Attach before detaching, because the old and new lease may be the same and must not be
+    // removed in between.
     if (lease !== undefined) this.leases.attach(lease, ref);
     if (before !== 0) this.leave(before);
     if (lease !== undefined) this.leaseWriters.onKey(lease, key);
@@ -172,7 +175,7 @@ export class RevisionedData {
     if (this.leave(before)) this.leasedKeysDeleted++;
   }
 
-  /** Notes that `ref` is no longer the newest record of its key. Returns true if it had a lease. */
+  /** Detaches a superseded record from its lease. Returns whether it had one. */
   protected leave(ref: RecordRef): boolean {
     if (this.leases.count === 0) return false;
     const lease = this.table.lease(ref);

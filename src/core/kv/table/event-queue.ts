@@ -1,6 +1,6 @@
 /**
- * The events of history, oldest first, as references in chunks. New chunks are added at the end
- * and old ones are dropped at the front. An event takes four bytes.
+ * The events in history, oldest first, stored as four-byte references in chunks. Chunks are
+ * appended at the back and dropped from the front.
  */
 import type { DeletionCause } from "./table.ts";
 import { assert } from "../../assert.ts";
@@ -8,14 +8,14 @@ import { assert } from "../../assert.ts";
 const CHUNK_LOG2 = 13;
 const CHUNK = 1 << CHUNK_LOG2;
 
-/** A queue of references. Positions count from the first event that was ever added. */
+/** A queue of references. Positions are absolute, counted from the first event ever added. */
 export class EventQueue {
-  /** The position of the first event that is held. */
+  /** The position of the oldest retained event. */
   first = 0;
-  /** The position behind the last event. */
+  /** The position just past the last event. */
   end = 0;
   #chunks: Uint32Array[] = [];
-  /** The position of the first place in the first chunk, a multiple of CHUNK. */
+  /** The position at which the first chunk starts, a multiple of CHUNK. */
   #base = 0;
   #spare: Uint32Array | undefined;
 
@@ -50,8 +50,5 @@ export class EventQueue {
   }
 }
 
-/**
- * The causes of deletions. The code in snapshots and in watch events is the position in this list.
- * New causes may only be added at the end.
- */
+/** Deletion causes. Snapshots and watch events encode a cause as its position, so the list is append-only. */
 export const CAUSES: readonly DeletionCause[] = ["request", "expiry", "revocation"];

@@ -3,7 +3,7 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { HistoryLedger } from "./history-ledger.ts";
 
-/** A simple ledger to compare with, which looks at every revision. */
+/** A reference ledger that scans every revision. */
 class PlainLedger {
   compacted: number;
   last: number;
@@ -53,7 +53,7 @@ class PlainLedger {
   }
 }
 
-test("the ledger agrees with one that looks at every revision", () => {
+test("the ledger matches one that scans every revision", () => {
   const step = fc.oneof(
     {
       weight: 6,
@@ -101,7 +101,7 @@ test("the ledger agrees with one that looks at every revision", () => {
           assert.equal(ledger.lastRevision, plain.last);
           assert.equal(ledger.historyBytes, plain.total);
           assert.equal(ledger.bytesThrough(plain.last - 2), plain.through(plain.last - 2));
-          // Once the memory of compacted revisions is freed, their bytes are forgotten.
+          // Once compacted revisions are freed, their sizes are forgotten.
           if (isFreed) ledger.forget(plain.compacted);
           for (const revisionsMax of isFreed ? [] : [0, 3, 6_000])
             for (const bytesMax of [0, 150]) {

@@ -1,41 +1,38 @@
 /**
- * Keeps account of history: how many bytes it has, and from which revision on it is held.
+ * Tracks the size of the MVCC history and the revision from which it is retained.
  *
- * The account counts what the log has made, not what is in this member's memory. Each member frees
- * memory at its own pace, and pins delay it. But the compact revision is part of the state and
- * must be equal on all members. The two limits must be equal too, so snapshots carry them.
+ * The ledger counts what the log has produced, not what is in this member's memory. Each member
+ * frees memory at its own pace, and pins can delay it, but the compact revision is replicated state
+ * and must be identical on all members. So must the two limits, which is why snapshots carry them.
  */
 import { assert } from "../../assert.ts";
 
 /**
- * The bounds of history. What is beyond either of them is compacted. The revisions of the last
- * entry are always kept.
+ * History limits. History beyond either one is compacted, except that the last entry's revisions
+ * are always kept.
  */
 export interface HistoryLimits {
   readonly revisionsMax: number;
   readonly bytesMax: number;
 }
 
-/** The default bounds. */
+/** The default limits. */
 export const HISTORY_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 67_108_864 };
 
-/** Tells whether history can have these bounds. */
+/** Returns whether these are valid history limits. */
 export function areHistoryLimits({ revisionsMax, bytesMax }: HistoryLimits): boolean {
   return Number.isSafeInteger(revisionsMax) && revisionsMax >= 1 && Number.isSafeInteger(bytesMax) && bytesMax >= 0;
 }
 
-/**
- * The number of revisions whose bytes lie together in a share. The number is small enough to look
- * at each of them without a noticeable pause.
- */
+/** The number of revisions per bucket, small enough to scan a bucket without a noticeable pause. */
 const SHARE = 4_096;
 
-/** The bytes of SHARE revisions, each at the position `revision % SHARE`. */
+/** A bucket with the sizes of SHARE revisions, indexed by `revision % SHARE`. */
 interface Share {
   readonly bytes: Float64Array;
-  /** The sum of the revisions that are not compacted. */
+  /** Total size of the uncompacted revisions. */
   sum: number;
-  /** The sum of all revisions, and the bytes of the largest. */
+  /** Total size of all revisions, and the size of the largest. */
   total: number;
   largest: number;
 }
@@ -43,20 +40,17 @@ interface Share {
 const NO_BYTES = { total: 0, largest: 0 } as const;
 
 /**
- * The account of one state. It keeps one number for each revision in history, in shares that are
- * added and removed. So no operation takes longer as history grows. It remembers compacted revisions
- * until their memory is freed, because readers may hold some of them back.
+ * The history ledger of one state. It stores one size per revision, in buckets that are added and
+ * dropped, so no operation slows down as history grows. Compacted revisions are tracked until their
+ * memory is freed, because readers may hold some of them back.
  */
 export class HistoryLedger {
   #bounds: HistoryLimits;
   #compacted: number;
   #bytes = 0;
-  /**
-   * The shares by their number, which is the revision divided by SHARE. A share that is absent is
-   * all 0.
-   */
+  /** Buckets keyed by the revision divided by SHARE. A missing bucket is all zeros. */
   readonly #shares: Map<number, Share> = new Map();
-  /** The share that was last added to. */
+  /** The most recently updated bucket. */
   #newest: Share | undefined = undefined;
   #newestNumber = -1;
   #last: number;
@@ -78,7 +72,7 @@ export class HistoryLedger {
     this.#bounds = limits;
   }
 
-  /** The last revision whose events are gone. Later revisions can be read and watched. */
+  /** The last revision whose events have been discarded. Later revisions can be read and watched. */
   get compactRevision(): number {
     return this.#compacted;
   }
@@ -92,7 +86,7 @@ export class HistoryLedger {
     return this.#last;
   }
 
-  /** Returns the bytes of the revisions that are held, up to and including this one. */
+  /** Returns the total size of the retained revisions up to and including this one. */
   bytesThrough(through: number): number {
     const end = Math.min(through, this.#last);
     let bytes = 0;
@@ -112,8 +106,8 @@ export class HistoryLedger {
   }
 
   /**
-   * Returns the revision to compact to in order to free this many bytes. If history has fewer, it
-   * is the last revision. If history is empty, it is 0.
+   * Returns the revision through which to compact in order to free this many bytes: the last
+   * revision if history is smaller than that, or 0 if history is empty.
    */
   revisionFreeing(bytes: number): number {
     let freed = 0;
@@ -133,11 +127,11 @@ export class HistoryLedger {
   }
 
   /**
-   * Returns the revision up to which compacted history is freed even if somebody still reads it.
-   * Later revisions may stay in memory, within these limits.
+   * Returns the revision through which compacted history is freed even if it is still being read.
+   * Later revisions may stay in memory, within the given limits.
    *
-   * Two revisions may have any size: the first one that stays, and the largest one after it. So a
-   * reader gets the revision that it is reading as a whole, and also the next large one.
+   * Two revisions are exempt from the size limit: the first one retained, and the largest one after
+   * it. A reader can therefore finish the revision that it is on, and also gets the next large one.
    */
   freedAnyway({ revisionsMax, bytesMax }: HistoryLimits): number {
     const lowest = Math.max(0, this.#compacted - revisionsMax);
@@ -165,9 +159,9 @@ export class HistoryLedger {
     return lowest;
   }
 
-  /** Forgets the compacted revisions up to this one, because their memory is freed. */
+  /** Forgets the compacted revisions through this one, whose memory has been freed. */
   forget(through: number): void {
-    // The shares lie in the order of their revisions.
+    // Buckets are in revision order.
     for (const number of this.#shares.keys()) {
       if ((number + 1) * SHARE > Math.min(through, this.#compacted) + 1) return;
       this.#shares.delete(number);
@@ -175,7 +169,7 @@ export class HistoryLedger {
     }
   }
 
-  /** Adds the bytes of a revision. Revisions never go down. */
+  /** Adds to the size of a revision. Revisions must be nondecreasing. */
   add(revision: number, bytes: number): void {
     assert(revision >= this.#last, "revisions never go down");
     const number = Math.floor(revision / SHARE);
@@ -191,8 +185,8 @@ export class HistoryLedger {
   }
 
   /**
-   * Raises the compact revision until history fits its limits, but not above `through`. So the
-   * changes of the last entry can always be watched, however large they are.
+   * Advances the compact revision until history fits its limits, but never past `through`, so that
+   * the last entry's changes stay watchable however large they are.
    */
   trim(through: number): void {
     const { revisionsMax, bytesMax } = this.#bounds;
@@ -202,7 +196,7 @@ export class HistoryLedger {
     this.compact(Math.min(through, this.revisionFreeing(this.#bytes - bytesMax)));
   }
 
-  /** Raises the compact revision to this one, which must exist. */
+  /** Advances the compact revision to this one, which must exist. */
   compact(through: number): void {
     assert(through <= this.#last, "only existing revisions are compacted");
     while (this.#compacted < through) {
@@ -238,7 +232,7 @@ export class HistoryLedger {
   }
 }
 
-/** Returns the first revision of the next share. */
+/** Returns the first revision of the next bucket. */
 function nextShare(revision: number): number {
   return (Math.floor(revision / SHARE) + 1) * SHARE;
 }

@@ -41,7 +41,7 @@ test("the index finds exactly the intervals that contain a key", () => {
   );
 });
 
-test("a single key is one whose end is the key right behind it", () => {
+test("an interval is a single key if its end is the immediate successor of its start", () => {
   assert.equal(isSingleKey({ start: Uint8Array.of(1), end: Uint8Array.of(1, 0) }), true);
   assert.equal(isSingleKey({ start: Uint8Array.of(1), end: Uint8Array.of(1, 1) }), false);
   assert.equal(isSingleKey({ start: Uint8Array.of(1), end: Uint8Array.of(2, 0) }), false);

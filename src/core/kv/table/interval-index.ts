@@ -1,11 +1,11 @@
 /**
- * Finds all intervals that contain a key.
+ * An index that finds all intervals containing a key.
  *
- * Intervals of a single key are in a map. If there are many, a filter in front of the map avoids
- * making a string for most keys. All other intervals are in an AVL tree, ordered by start and then
- * by end. Each node also knows the furthest end below it. So a search costs the logarithm of the
- * number of intervals plus the number of results. Intervals with equal bounds are the same
- * interval and have one value.
+ * Single-key intervals are stored in a map. When there are many, a filter in front of the map
+ * avoids allocating a string for most lookups. All other intervals are stored in an AVL tree
+ * ordered by start and then end, in which each node also tracks the greatest end in its subtree. A
+ * search costs O(log n + k) for n intervals and k results. Intervals with equal bounds are the same
+ * interval and share one value.
  */
 import { compareBytes, mapKey, type KeyInterval } from "../../bytes.ts";
 
@@ -15,23 +15,21 @@ interface TreeNode<T> {
   left: TreeNode<T> | undefined;
   right: TreeNode<T> | undefined;
   height: number;
-  /**
-   * The furthest end below this node. undefined means that an interval reaches past the last key.
-   */
+  /** The greatest end in this subtree, or undefined if it contains an open-ended interval. */
   furthest: Uint8Array | undefined;
 }
 
-/** The number of single keys from which on the filter is used. */
+/** The number of single keys at which the filter is enabled. */
 const FILTERED_KEYS_MIN = 16;
 const FILTER_PLACES = 1 << 16;
 const FILTER_FULL = 0xffff;
 
-/** Holds one value for each interval. */
+/** Maps each interval to one value. */
 export class IntervalIndex<T> {
   readonly #single: Map<string, T> = new Map();
   /**
-   * How many single keys have each hash. A counter that has reached its maximum stays there. The
-   * filter is undefined while there are few keys.
+   * A counting filter: the number of single keys per hash. A saturated counter is never
+   * decremented. Undefined while there are few keys.
    */
   #filter: Uint16Array | undefined = undefined;
   #root: TreeNode<T> | undefined = undefined;
@@ -52,7 +50,7 @@ export class IntervalIndex<T> {
     return undefined;
   }
 
-  /** Adds an interval, which must be new. The index keeps it, so its bytes must not change. */
+  /** Adds an interval, which must be new. The index retains it, so its bytes must not change. */
   add(interval: KeyInterval, value: T): void {
     if (isSingleKey(interval)) {
       this.#single.set(mapKey(interval.start), value);
@@ -99,10 +97,7 @@ export class IntervalIndex<T> {
   }
 }
 
-/**
- * Returns the key's place in the filter, from an FNV-1a hash. A client that makes keys collide
- * only causes more look-ups in the map.
- */
+/** Returns the key's filter slot, from an FNV-1a hash. Deliberate collisions only cause extra map lookups. */
 function placeOf(key: Uint8Array): number {
   let hash = 0x811c_9dc5;
   const { length } = key;
@@ -117,8 +112,8 @@ function note(filter: Uint16Array, key: Uint8Array, change: 1 | -1): void {
 }
 
 /**
- * Tells whether the interval contains exactly one key: its end is the key directly behind its
- * start.
+ * Returns whether the interval contains exactly one key, that is, its end is the immediate
+ * successor of its start.
  */
 export function isSingleKey(interval: KeyInterval): boolean {
   const { start, end } = interval;
@@ -163,9 +158,7 @@ function rotateLeft<T>(node: TreeNode<T>): TreeNode<T> {
   return top;
 }
 
-/**
- * Restores the balance of a node after one of its subtrees has become one level higher or lower.
- */
+/** Rebalances a node after the height of one of its subtrees changed by one. */
 function balance<T>(node: TreeNode<T>): TreeNode<T> {
   const { left, right } = node;
   const lean = (left?.height ?? 0) - (right?.height ?? 0);
@@ -198,7 +191,7 @@ function without<T>(root: TreeNode<T> | undefined, interval: KeyInterval): TreeN
   } else {
     if (root.left === undefined) return root.right;
     if (root.right === undefined) return root.left;
-    // The next interval in order takes the place of the removed one.
+    // Replace the removed node with its in-order successor.
     let next = root.right;
     while (next.left !== undefined) next = next.left;
     const rest = without(root.right, next.interval);
@@ -215,7 +208,7 @@ function collect<T>(from: TreeNode<T>, key: Uint8Array, into: T[]): void {
     if (node.furthest !== undefined && compareBytes(key, node.furthest) >= 0) return;
     if (node.left !== undefined) collect(node.left, key, into);
     const { start, end } = node.interval;
-    // All nodes to the right begin at this interval's start or later.
+    // Every node to the right starts at or after this interval's start.
     if (compareBytes(key, start) < 0) return;
     if (end === undefined || compareBytes(key, end) < 0) into.push(node.value);
     node = node.right;

@@ -1,12 +1,12 @@
 /**
- * The hash of keys: HalfSipHash-1-3 (SipHash by Aumasson and Bernstein, with words of 32 bits). It
- * has a secret seed, so a client that chooses the keys cannot make them collide. The hash is only
- * used in memory, and another process may get other values.
+ * The key hash: HalfSipHash-1-3, the 32-bit variant of Aumasson and Bernstein's SipHash. Its secret
+ * seed prevents a client from choosing keys that collide. Hashes are used only in memory and may
+ * differ between processes.
  */
 
 /**
- * Hashes `length` bytes at `offset`. The result has 31 bits, because JavaScript engines store such
- * numbers without allocating memory.
+ * Hashes `length` bytes at `offset`. The result has 31 bits so that JavaScript engines can store it
+ * without a heap allocation.
  */
 export function hashKey(bytes: Uint8Array, offset: number, length: number, seedLow: number, seedHigh: number): number {
   let v0 = seedLow | 0;
@@ -16,8 +16,8 @@ export function hashKey(bytes: Uint8Array, offset: number, length: number, seedL
   const whole = offset + (length & ~3);
   let at = offset;
   for (;;) {
-    // After the whole words follows one more. It holds the remaining bytes, with the length above
-    // them.
+    // The full words are followed by a final one that holds the remaining bytes, with the length in
+    // its top byte.
     let word: number;
     if (at < whole) {
       word = bytes[at]! | (bytes[at + 1]! << 8) | (bytes[at + 2]! << 16) | (bytes[at + 3]! << 24);

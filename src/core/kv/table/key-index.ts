@@ -1,17 +1,17 @@
 /**
- * Finds the place of a key from its hash. It is an extendible hash index (Fagin, Nievergelt,
- * Pippenger and Strong, 1979) in shared memory.
+ * Maps a key's hash to its location. This is an extendible hash index (Fagin, Nievergelt, Pippenger
+ * and Strong, 1979) in shared memory.
  *
- * The low bits of the hash choose an entry of a directory with at most 65,536 entries. The entry
- * names a segment of 2,048 slots. The high bits choose the slot in which a search begins; it
- * continues with the slots behind (linear probing). A full segment is replaced by two new ones,
- * which are written while readers still use the old one. Nothing larger is ever rebuilt, so the
- * longest pause is about 20 µs for any number of keys. Segments are never merged. After many
- * deletions, 14 bytes remain for each key that there was at the peak.
+ * The low bits of the hash select one of at most 65,536 directory entries, which points to a
+ * segment of 2,048 slots. The high bits select the slot at which linear probing starts. A full
+ * segment is replaced by two new ones, which are filled while readers still use the old one.
+ * Nothing larger is ever rebuilt, so the longest pause is about 20 µs for any number of keys.
+ * Segments are never merged: after mass deletion, the index still takes 14 bytes per key of its
+ * peak size.
  *
- * Readers need no lock here. A slot's hash is written before its reference, and a segment before
- * the directory entry that names it. A replaced segment is used again only after the caller has
- * warned the readers (`retired`, reclaim()).
+ * Readers need no lock. A slot's hash is written before its reference, and a segment before the
+ * directory entry that points to it. A replaced segment is reused only after the caller has
+ * notified the readers (`retired`, reclaim()).
  */
 import { assert } from "../../assert.ts";
 import type { Slabs } from "./slabs.ts";
@@ -34,31 +34,31 @@ import {
 } from "./layout.ts";
 
 /**
- * The number of used slots, deleted ones included, at which a full segment is replaced. It is
- * split in two, or copied without the deleted slots if there are many of them.
+ * The number of used slots, including tombstones, at which a segment is replaced. It is split in
+ * two or, if it has many tombstones, copied without them.
  */
 const USED_MAX = (SEGMENT_SLOTS * 3) / 4;
 const LIVE_SPLIT = SEGMENT_SLOTS / 2;
 /**
- * The largest number of keys. With an even hash, no segment of the largest directory is then more
- * than two thirds full.
+ * Maximum number of keys. With a uniform hash, no segment is then more than two-thirds full at the
+ * largest directory size.
  */
 export const INDEX_KEYS_MAX: number = 1 << 26;
 
-/** The hash index of one table, on the writer's side. */
+/** The writer's side of a table's hash index. */
 export class KeyIndex {
   readonly #control: Uint32Array;
   readonly #slabs: Slabs;
   readonly #onGrowth: (growth: SharedTableGrowth) => void;
   readonly #buffers: Uint32Array[] = [];
   /**
-   * For each segment: how many bits of the hash its keys have in common, how many slots are used,
-   * and how many of those are deleted.
+   * Per segment: the number of hash bits that its keys share (local depth), the number of used
+   * slots, and how many of those are tombstones.
    */
   readonly #depths: number[] = [];
   readonly #used: number[] = [];
   readonly #deleted: number[] = [];
-  /** Segments that are free, and segments that were replaced but may still be read. */
+  /** Free segments, and replaced segments that readers may still be using. */
   readonly #free: number[] = [];
   readonly #retired: number[] = [];
   #depth = 0;
@@ -78,7 +78,7 @@ export class KeyIndex {
     return this.#buffers.length * SEGMENT_WORDS * 4 * (SEGMENTS_MASK + 1);
   }
 
-  /** Tells whether replaced segments wait for reclaim(). */
+  /** Whether any replaced segments are waiting for reclaim(). */
   get retired(): boolean {
     return this.#retired.length > 0;
   }
@@ -120,8 +120,7 @@ export class KeyIndex {
       const at = base + slot * 2;
       assert(words[at] !== 0, "a key that is removed is in the key index");
       if (words[at] !== ref) continue;
-      // If the next slot is empty, every search ends there anyway. So this slot can become empty
-      // too, and needs no mark.
+      // If the next slot is empty, every probe stops there anyway, so this slot needs no tombstone.
       const end = words[base + ((slot + 1) & (SEGMENT_SLOTS - 1)) * 2] === 0;
       Atomics.store(words, at, end ? 0 : SLOT_DELETED);
       if (end) this.#used[segment]!--;
@@ -131,8 +130,8 @@ export class KeyIndex {
   }
 
   /**
-   * Makes the replaced segments free. The caller has made sure that no reader which began earlier
-   * can finish with what it reads.
+   * Frees the replaced segments. The caller must have ensured that no read already in progress can
+   * complete with what it has read.
    */
   reclaim(): void {
     while (this.#retired.length > 0) this.#free.push(this.#retired.pop()!);
@@ -169,10 +168,7 @@ export class KeyIndex {
     }
   }
 
-  /**
-   * Splits a segment, or copies it without its deleted slots. Returns false if neither is
-   * possible.
-   */
+  /** Splits a segment, or copies it without its tombstones. Returns false if neither is possible. */
   #relieve(segment: number): boolean {
     const live = this.#used[segment]! - this.#deleted[segment]!;
     const depth = this.#depths[segment]!;
@@ -192,7 +188,7 @@ export class KeyIndex {
       this.#place(((anyHash >>> depth) & 1) === 0 ? low : high, ref, anyHash);
     }
 
-    // If the segment has no live key, the directory shows which hashes belong to it.
+    // If the segment has no live keys, search the directory for the hashes that map to it.
     const directory = this.#control;
     const first = live > 0 ? anyHash & ((1 << depth) - 1) : directory.indexOf(segment, CONTROL_DIRECTORY) - CONTROL_DIRECTORY;
     for (let entry = first; entry < 1 << this.#depth; entry += 1 << depth) {
@@ -203,8 +199,8 @@ export class KeyIndex {
   }
 
   #doubleDirectory(): void {
-    // The upper half of the new directory is a copy of the lower half. Readers use it only after
-    // the depth has changed, and then find the same segments as before.
+    // The upper half of the new directory mirrors the lower half. Readers use it only after the
+    // depth changes, and then find the same segments as before.
     const size = 1 << this.#depth;
     this.#control.copyWithin(CONTROL_DIRECTORY + size, CONTROL_DIRECTORY, CONTROL_DIRECTORY + size);
     this.#depth++;

@@ -5,7 +5,7 @@ import { CONTROL_WORDS, KEY_BYTES, KEY_HEADER_BYTES, SLAB_UNITS_LOG2, SLAB_UNITS
 import { Slabs } from "./slabs.ts";
 import { NODE_SLOTS, NONE } from "./tree-nodes.ts";
 
-/** An order whose keys are numbers of ten digits behind a common beginning. */
+/** A key order whose keys are ten-digit numbers with a common prefix. */
 class NumberOrder {
   readonly slabs: Slabs = new Slabs({ control: new Uint32Array(CONTROL_WORDS), slabsMax: SLABS_MAX, onGrowth: () => {} });
   readonly order: KeyOrder = new KeyOrder(this.slabs);
@@ -38,8 +38,8 @@ class NumberOrder {
   }
 
   /**
-   * Checks the whole tree and returns its keys. All leaves must have the same depth, the lowest
-   * keys and the counts must be exact, and the leaves must be linked in order.
+   * Validates the whole tree and returns its keys. All leaves must be at the same depth and linked
+   * in order, and the lowest keys and counts must be exact.
    */
   check(): number[] {
     const { order } = this;
@@ -96,12 +96,12 @@ function* randomNumbers(seed: number): Generator<number, never> {
   }
 }
 
-describe("the order of keys", () => {
+describe("the key order", () => {
   for (const beginning of ["", "service/region/"]) {
-    test(`stays a well-formed tree while keys come and go at random, beginning with "${beginning}"`, () => {
+    test(`stays a well-formed tree under random inserts and removals, with the prefix "${beginning}"`, () => {
       const numbers = new NumberOrder(beginning);
       const random = randomNumbers(7);
-      // In each round the tree grows to several thousand keys and then shrinks to a few.
+      // Each round grows the tree to several thousand keys, then shrinks it to a few.
       for (let round = 0; round < 4; round++) {
         for (let i = 0; i < 8_000; i++) {
           const number = random.next().value % 1_000_000;
@@ -130,7 +130,7 @@ describe("the order of keys", () => {
     });
   }
 
-  test("fills its nodes with keys that arrive in ascending order, and half fills them in descending order", () => {
+  test("fills nodes completely for ascending inserts and halfway for descending ones", () => {
     const rising = new NumberOrder("");
     for (let i = 0; i < 20_000; i++) rising.insert(i);
     const falling = new NumberOrder("");
@@ -146,7 +146,7 @@ describe("the order of keys", () => {
     assert.ok(leaves(falling.order) <= (20_000 / NODE_SLOTS) * 2 + 1);
   });
 
-  test("frees nodes, so that adding keys at the end and removing them at the front needs no more memory", () => {
+  test("frees nodes, so that a queue-like workload uses constant memory", () => {
     const queue = new NumberOrder("queue/");
     let bytes = 0;
     for (let i = 0; i < 60_000; i++) {

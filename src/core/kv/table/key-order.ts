@@ -1,13 +1,13 @@
 /**
- * The keys in order, in a B+tree (Bayer and McCreight; Comer, "The Ubiquitous B-Tree", 1979).
+ * The ordered key index, a B+tree (Bayer and McCreight; Comer, "The Ubiquitous B-Tree", 1979).
  *
- * Its inner nodes also count the live keys below each child, so the keys of an interval are
- * counted by following two paths from the root. The tree holds every key that has a record. That
- * includes deleted keys until they are compacted. A slot refers to the key and not to its newest
- * record, so overwriting a key does not change the tree. Only the writer's thread uses it.
+ * Inner nodes also count the live keys under each child, so counting the keys in an interval takes
+ * just two descents from the root. The tree holds every key that has a record, including deleted
+ * keys until they are compacted. A slot references the key rather than its newest record, so
+ * overwriting a key does not touch the tree. Only the writer thread uses it.
  *
- * An empty node is removed. A node that is less than a quarter full is joined with a neighbour if
- * both together fill at most three quarters of a node.
+ * Empty nodes are removed. A node that is less than a quarter full is merged with a neighbor if the
+ * result is at most three-quarters full.
  */
 import { assert } from "../../assert.ts";
 import { KEY_BYTES, KEY_HEADER_BYTES, SLAB_UNITS_LOG2, SLAB_UNITS_MASK } from "./layout.ts";
@@ -16,12 +16,9 @@ import { CHILDREN, HIGH, KEYS, LOW, NODE_SLOTS, NONE, TreeNodes } from "./tree-n
 
 const JOIN_BELOW = NODE_SLOTS / 4;
 const JOINED_MAX = (NODE_SLOTS * 3) / 4;
-/**
- * The bound on the height. A tree of 2^26 keys with only two slots in each node would not be
- * higher.
- */
+/** Maximum height, enough for 2^26 keys even with only two slots in use per node. */
 const HEIGHT_MAX = 27;
-/** The largest number of shared bytes that a node can record. */
+/** The longest common prefix that a node can record. */
 const SHARED_MAX = 65_535;
 
 /** The ordered index of one table. */
@@ -29,8 +26,8 @@ export class KeyOrder {
   readonly leaves: TreeNodes = new TreeNodes("leaf");
   readonly inner: TreeNodes = new TreeNodes("inner");
   /**
-   * Goes up whenever a key is added or removed. The position that a cursor remembers is then no
-   * longer valid.
+   * Incremented whenever a key is added or removed, which invalidates the positions that cursors
+   * have saved.
    */
   generation = 0;
   /** The number of levels of inner nodes above the leaves. */
@@ -40,16 +37,16 @@ export class KeyOrder {
 
   readonly #slabs: Slabs;
   /**
-   * The last path from the root, by level: the inner node and the slot that was taken. Level 0 is
+   * The path of the last descent: the inner node and the slot taken at each level. Level 0 is
    * directly above the leaves.
    */
   readonly #path: Uint32Array = new Uint32Array(HEIGHT_MAX);
   readonly #taken: Uint8Array = new Uint8Array(HEIGHT_MAX);
-  /** The key that is searched for. */
+  /** The search key. */
   #bytes: Uint8Array = new Uint8Array(0);
   #from = 0;
   #length = 0;
-  /** The eight bytes of that key that begin at `#prefixAt`. */
+  /** The eight bytes of the search key that start at `#prefixAt`. */
   #prefixAt = 0;
   #high = 0;
   #low = 0;
@@ -68,7 +65,7 @@ export class KeyOrder {
     return this.height === 0 ? this.leaves.total(this.root) : this.inner.total(this.root);
   }
 
-  /** Adds a new key as a live one. */
+  /** Inserts a new key and marks it live. */
   insert(ref: number): void {
     this.generation++;
     this.#seekRef(ref);
@@ -135,7 +132,7 @@ export class KeyOrder {
     }
   }
 
-  /** Sets whether a key in the tree counts as live. No cursor loses its position. */
+  /** Marks a key in the tree as live or deleted. Does not invalidate cursors. */
   setLive(ref: number, live: boolean): void {
     this.#seekRef(ref);
     const leaf = this.#descend();
@@ -150,7 +147,7 @@ export class KeyOrder {
     }
   }
 
-  /** Returns the number of live keys that are lower than this key. */
+  /** Returns the number of live keys less than this key. */
   rank(key: Uint8Array): number {
     if (this.root === NONE) return 0;
     this.#seek(key, 0, key.length);
@@ -173,7 +170,8 @@ export class KeyOrder {
   }
 
   /**
-   * Returns how many keys of the leaf are lower than this key, or with `orEqual` lower or equal.
+   * Returns how many keys in the leaf are less than this key or, with `orEqual`, less than or equal
+   * to it.
    */
   slotsBelow(leaf: number, key: Uint8Array, length: number, orEqual: boolean): number {
     this.#seek(key, 0, length);
@@ -210,7 +208,7 @@ export class KeyOrder {
     this.#low = prefix(this.#bytes, this.#from + at + 4, this.#length - at - 4);
   }
 
-  /** Finds the leaf where the searched key is or would be. Stores the path in #path and #taken. */
+  /** Descends to the leaf for the search key, recording the path in #path and #taken. */
   #descend(): number {
     let node = this.root;
     for (let level = this.height - 1; level >= 0; level--) {
@@ -223,8 +221,8 @@ export class KeyOrder {
   }
 
   /**
-   * Returns how many keys of the node are lower than the searched key, or with `orEqual` lower or
-   * equal.
+   * Returns how many keys in the node are less than the search key or, with `orEqual`, less than or
+   * equal to it.
    */
   #lowerBound(nodes: TreeNodes, node: number, orEqual: boolean): number {
     const words = nodes.words(node);
@@ -248,9 +246,9 @@ export class KeyOrder {
   }
 
   /**
-   * Compares the searched key with the first `shared` bytes of this key, with which all keys of
-   * the node begin. The result is positive if the searched key is higher than all of them, and
-   * negative if it is lower.
+   * Compares the search key with the node's common prefix, the first `shared` bytes of this key.
+   * The result is positive if the search key is greater than all of the node's keys, and negative
+   * if it is less.
    */
   #compareBeginning(ref: number, shared: number): number {
     const bytes = this.#slabs.bytes[ref >>> SLAB_UNITS_LOG2]!;
@@ -264,8 +262,8 @@ export class KeyOrder {
   }
 
   /**
-   * Compares the searched key with the key of a slot. The result is positive if the searched key
-   * is higher. Both begin with the bytes that the node's keys share.
+   * Compares the search key with a slot's key, returning a positive number if the search key is
+   * greater. Both must start with the node's common prefix.
    */
   #compare(words: Uint32Array, at: number): number {
     const high = words[at + HIGH]!;
@@ -286,7 +284,7 @@ export class KeyOrder {
     return this.#length - length;
   }
 
-  /** Writes a key into a slot. The node's keys may then share fewer bytes than before. */
+  /** Writes a key into a slot, which may shorten the node's common prefix. */
   #setKey(nodes: TreeNodes, node: number, slot: number, ref: number): void {
     nodes.words(node)[nodes.base(node) + KEYS + slot] = ref;
     const shared = nodes.shared(node);
@@ -302,7 +300,7 @@ export class KeyOrder {
     this.#setPrefix(nodes, node, slot);
   }
 
-  /** Returns how many bytes both keys begin with in common, up to `most`. */
+  /** Returns the length of the two keys' common prefix, up to `most`. */
   #sharedBytes(left: number, right: number, most: number): number {
     const leftBytes = this.#slabs.bytes[left >>> SLAB_UNITS_LOG2]!;
     const rightBytes = this.#slabs.bytes[right >>> SLAB_UNITS_LOG2]!;
@@ -316,10 +314,7 @@ export class KeyOrder {
     return i;
   }
 
-  /**
-   * Updates the number of shared bytes after slots were moved. All keys share what the lowest and
-   * the highest key share.
-   */
+  /** Recomputes the common prefix after slots have moved. It is that of the lowest and highest keys. */
   #settleShared(nodes: TreeNodes, node: number): void {
     const size = nodes.size(node);
     if (size === 0) return;
@@ -346,9 +341,7 @@ export class KeyOrder {
     words[at + LOW] = prefix(bytes, from + 4, rest - 4);
   }
 
-  /**
-   * Adds a key to a leaf. If the leaf was split, it returns the new leaf to the right, else NONE.
-   */
+  /** Inserts a key into a leaf. Returns the new right sibling if the leaf split, otherwise NONE. */
   #insertIntoLeaf(leaf: number, ref: number): number {
     let slot = this.#lowerBound(this.leaves, leaf, false);
     let into = leaf;
@@ -356,8 +349,8 @@ export class KeyOrder {
     if (this.leaves.size(leaf) === NODE_SLOTS) {
       right = this.leaves.take();
       const next = this.leaves.next(leaf);
-      // If the new key is the highest of all, the leaf stays full and the key begins a new one. So
-      // keys that arrive in order fill their leaves.
+      // If the new key is the greatest in the tree, leave this leaf full and start a new one, so
+      // that sequential inserts fill their leaves.
       const keep = next === NONE && slot === NODE_SLOTS ? NODE_SLOTS : NODE_SLOTS / 2;
       this.leaves.move(leaf, keep, right);
       this.leaves.setNext(leaf, right);
@@ -380,8 +373,8 @@ export class KeyOrder {
   }
 
   /**
-   * Adds `child`, a node of `below`, to the inner node. If that node was split, it returns the new
-   * node to the right, else NONE.
+   * Inserts `child`, a node of `below`, into an inner node. Returns the new right sibling if the
+   * node split, otherwise NONE.
    */
   #insertChild(node: number, slot: number, below: TreeNodes, child: number, isLast: boolean): number {
     let into = node;
@@ -405,7 +398,7 @@ export class KeyOrder {
     return right;
   }
 
-  /** Writes what an inner node records about a child, which must not be empty. */
+  /** Fills in an inner node's slot for a child, which must not be empty. */
   #describeChild(node: number, slot: number, below: TreeNodes, child: number): void {
     this.inner.words(node)[this.inner.base(node) + CHILDREN + slot] = child;
     this.inner.setCount(node, slot, below.total(child));
@@ -425,8 +418,8 @@ export class KeyOrder {
   }
 
   /**
-   * Updates an inner node after a key below one of its slots was removed. The child may be empty
-   * and go, or be joined with a neighbour, or have another lowest key.
+   * Updates an inner node after a key was removed under one of its slots. The child may be dropped
+   * if empty, be merged with a neighbor, or have a new lowest key.
    */
   #settleChild(node: number, slot: number, below: TreeNodes, child: number): void {
     const size = below.size(child);
@@ -443,10 +436,7 @@ export class KeyOrder {
     if (slot > 0) this.#join(node, slot - 1, below);
   }
 
-  /**
-   * Joins the slot's child with the next one if both together fill at most three quarters of a
-   * node.
-   */
+  /** Merges the slot's child with the next one if the result is at most three-quarters full. */
   #join(node: number, slot: number, below: TreeNodes): void {
     const left = this.inner.child(node, slot);
     const right = this.inner.child(node, slot + 1);
@@ -467,7 +457,7 @@ export class KeyOrder {
   }
 }
 
-/** Returns four bytes as a big-endian number. Bytes behind the end count as zeros. */
+/** Reads four bytes as a big-endian number, zero-padded past the end. */
 function prefix(bytes: Uint8Array, from: number, length: number): number {
   if (length >= 4) return ((bytes[from]! << 24) | (bytes[from + 1]! << 16) | (bytes[from + 2]! << 8) | bytes[from + 3]!) >>> 0;
   let word = 0;

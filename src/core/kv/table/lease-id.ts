@@ -1,20 +1,17 @@
 /**
- * The id of a lease has 64 bits. It is written as 16 lower-case hex digits, and packed as two
- * words, the high one first. The id 0 means that there is no lease.
+ * Lease IDs. An ID has 64 bits, is formatted as 16 lowercase hex digits, and is encoded as two
+ * words, high word first. ID 0 means no lease.
  */
 import { hexOfWords } from "../../bytes.ts";
 
-/**
- * Returns the id with all its 16 digits. Returns undefined if the text is not 1 to 16 hex digits
- * or if the id is zero.
- */
+/** Pads an ID to 16 digits. Returns undefined if the string is not 1 to 16 hex digits or the ID is zero. */
 export function canonicalLease(id: string): string | undefined {
   if (!/^[0-9a-f]{1,16}$/.test(id)) return undefined;
   const padded = id.padStart(16, "0");
   return padded === "0000000000000000" ? undefined : padded;
 }
 
-/** These two functions take an id of 16 digits. */
+/** This function and the next require a 16-digit ID. */
 export function leaseHigh(id: string): number {
   return Number.parseInt(id.slice(0, 8), 16);
 }
@@ -23,32 +20,30 @@ export function leaseLow(id: string): number {
   return Number.parseInt(id.slice(8), 16);
 }
 
-/** Makes the text from the two words. Returns undefined for the id 0. */
+/** Formats an ID from its two words. Returns undefined for ID 0. */
 export function leaseFromWords(high: number, low: number): string | undefined {
   if (high === 0 && low === 0) return undefined;
   return hexOfWords(high, low);
 }
 
 /**
- * Returns the id of a lease that a command makes for itself. It is the place of the command in the
- * log: 48 bits for the entry, 16 for the command in it. So the id is equal on all members and is
- * never given twice.
+ * Returns the ID of a lease that a command creates implicitly. The ID is the command's position in
+ * the log (48 bits for the entry, 16 for the command within it), so it is the same on all members
+ * and is never reused.
  *
- * A transaction may make several leases. `nth` counts them from 0, and changes the 14 bits below
- * the sign. Such an id can come again after 2 ** 33 entries. If its lease still lives then, the
- * later command is refused, as it is for an id that a client has chosen.
+ * A transaction can create several leases. `nth` numbers them from 0 and is mixed into the 14 bits
+ * below the sign bit. Such an ID can recur after 2 ** 33 entries. If its lease is still alive by
+ * then, the later command is rejected, just as if a client had chosen that ID.
  */
 export function leaseOfCommand(index: number, command: number, nth = 0): string {
   const { high, low } = wordsOfCommand(index, command);
   return leaseFromWords((high ^ (nth << 17)) >>> 0, low)!;
 }
 
-/** The highest `nth` that leaves the sign of an id as it is. */
+/** The highest `nth` that leaves an ID's sign bit unchanged. */
 export const NTH_LEASE_MAX = 16_383;
 
-/**
- * Returns the same id as two words. A session that a command opens gets its id in the same way.
- */
+/** Returns the same ID as two words. Session IDs are derived the same way. */
 export function wordsOfCommand(index: number, command: number): { readonly high: number; readonly low: number } {
   const high = Math.floor(index / 0x1_0000) >>> 0;
   const low = (((index % 0x1_0000) << 16) | command) >>> 0;

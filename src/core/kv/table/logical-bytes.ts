@@ -1,5 +1,5 @@
 /**
- * The logical bytes that a record in history, and an event, count in addition to key and value
+ * The logical bytes charged per history record and per event, in addition to the key and value
  * (docs/formats.md).
  */
 export const RECORD_OVERHEAD_BYTES = 64;

@@ -13,7 +13,7 @@ import type { RecordRef, Table } from "./table.ts";
 
 export const KV_HEADER_BYTES = 40;
 
-/** An unpacked key-value. `key` and `value` are views of the packed bytes. */
+/** A decoded key-value pair. `key` and `value` are views into the encoded bytes. */
 export interface UnpackedKv {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
@@ -21,11 +21,11 @@ export interface UnpackedKv {
   readonly modRevision: number;
   readonly version: number;
   readonly lease: string | undefined;
-  /** The position behind this key-value. */
+  /** The offset just past this pair. */
   readonly next: number;
 }
 
-/** Packs a record. With `keysOnly`, the value is left empty. */
+/** Encodes a record. With `keysOnly`, the value is left empty. */
 export function writeKv(writer: ByteWriter, table: Table, ref: RecordRef, keysOnly: boolean): void {
   const bytes = KV_HEADER_BYTES + table.keyBytes(ref) + (keysOnly ? 0 : table.valueBytes(ref));
   writer.reserve(bytes);
@@ -49,7 +49,7 @@ export function writeResultKv(writer: ByteWriter, table: Table, ref: RecordRef, 
   if (omitsValue) writer.setF64(at + 16, -table.version(ref));
 }
 
-/** Packs a key-value that is in no table. Its lease has all 16 digits. */
+/** Encodes a key-value pair that is not in a table. Its lease ID must have all 16 digits. */
 export function writeUnpackedKv(writer: ByteWriter, kv: Omit<UnpackedKv, "next">): void {
   writer.f64(kv.createRevision);
   writer.f64(kv.modRevision);
@@ -62,7 +62,7 @@ export function writeUnpackedKv(writer: ByteWriter, kv: Omit<UnpackedKv, "next">
   writer.raw(kv.value);
 }
 
-/** Packs a record into bytes that have room for it at `at`. */
+/** Encodes a record at offset `at`, where there must be enough space. */
 export function packKv(view: DataView, at: number, table: Table, ref: RecordRef, keysOnly = false): void {
   const lease = table.lease(ref);
   const padded = lease === undefined ? undefined : canonicalLease(lease);
@@ -77,8 +77,8 @@ export function packKv(view: DataView, at: number, table: Table, ref: RecordRef,
 }
 
 /**
- * Returns the length of the key-value at `offset`, or 0 if its header is not complete. The
- * key-value may reach beyond the bytes.
+ * Returns the length of the key-value pair at `offset`, or 0 if its header is incomplete. The pair
+ * may extend past the end of `bytes`.
  */
 export function packedKvBytes(bytes: Uint8Array, offset: number): number {
   if (bytes.byteLength - offset < KV_HEADER_BYTES) return 0;
@@ -87,8 +87,8 @@ export function packedKvBytes(bytes: Uint8Array, offset: number): number {
 }
 
 /**
- * Unpacks a key-value. The bytes come from the engine itself, so they are not checked. If they end
- * early, the key and the value are cut off too.
+ * Decodes a key-value pair. The input comes from the engine itself and is not validated. If it is
+ * truncated, so are the key and value.
  */
 export function decodeKv(bytes: Uint8Array, offset: number): UnpackedKv {
   const view = new DataView(bytes.buffer, bytes.byteOffset + offset, KV_HEADER_BYTES);

@@ -13,7 +13,7 @@ function create(): PackedTable {
   return createTable({ hashSeed: seed });
 }
 
-/** Returns a key of eight bytes. The keys are not in the order of `i`. */
+/** Returns an eight-byte key. Keys do not sort in the order of `i`. */
 function keyOf(i: number): Uint8Array {
   const key = new Uint8Array(8);
   const view = new DataView(key.buffer);
@@ -24,7 +24,7 @@ function keyOf(i: number): Uint8Array {
 
 const manyKeys = Array.from({ length: 400 }, (_, i) => keyOf(i));
 
-describe("the packed table agrees with the simple one", () => {
+describe("the packed table matches the simple one", () => {
   test("on keys that are awkward to compare", () => {
     checkAgreement({ create, keys: awkwardKeys(), valueBytes: (value) => value % 40, steps: 250, runs: 70, seed: 1 });
   });
@@ -44,7 +44,7 @@ describe("the packed table agrees with the simple one", () => {
     checkAgreement({ create, keys: manyKeys, valueBytes: () => 1, steps: 1200, runs: 12, seed: 3 });
   });
 
-  test("on values that are empty, or larger than a slab's largest place, or than a slab", () => {
+  test("on values that are empty, larger than a slab's largest slot, or larger than a slab", () => {
     const sizes = [0, 1, 262_000, 262_200, 2_097_152];
     checkAgreement({
       create,
@@ -57,7 +57,7 @@ describe("the packed table agrees with the simple one", () => {
   });
 });
 
-describe("canaries: the agreement rejects", () => {
+describe("mutants: the property rejects", () => {
   const rejects = (canary: new () => Table): void => {
     const options = {
       create: () => new canary(),
@@ -112,7 +112,7 @@ describe("canaries: the agreement rejects", () => {
     );
   });
 
-  test("a table whose version goes on after a deletion", () => {
+  test("a table whose version keeps counting after a deletion", () => {
     rejects(
       class extends SimpleTable {
         override version(ref: RecordRef): number {
@@ -124,7 +124,7 @@ describe("canaries: the agreement rejects", () => {
     );
   });
 
-  test("a table that keeps a deletion below the put that followed it", () => {
+  test("a table that keeps a tombstone below the put that followed it", () => {
     rejects(
       class extends SimpleTable {
         protected override drop(record: Parameters<SimpleTable["drop"]>[0]): void {
@@ -147,7 +147,7 @@ describe("canaries: the agreement rejects", () => {
 });
 
 describe("the packed table", () => {
-  test("holds forty thousand keys through growth, mass deletion and growth again", () => {
+  test("holds 40,000 keys through growth, mass deletion and regrowth", () => {
     const table = create();
     const count = 40_000;
     let revision = 1;
@@ -176,12 +176,12 @@ describe("the packed table", () => {
       assert.equal(table.historyBytes, 0);
       assert.equal(table.cursor(ALL, "descending").next(), 0);
     }
-    // An eighth of the slabs, or eight of them, stay in the pool. Each of the two sizes keeps one
+    // An eighth of the slabs, or eight of them, stay pooled. Each of the two size classes keeps one
     // open slab.
     assert.ok(table.memoryBytes < 24 * 1_048_576, `${table.memoryBytes} bytes are kept for nothing`);
   });
 
-  test("needs no more memory for a key that is overwritten and compacted again and again", () => {
+  test("uses constant memory for a key that is repeatedly overwritten and compacted", () => {
     const table = create();
     const value = bytesOf(1000, 1);
     let bytes = 0;
@@ -191,12 +191,12 @@ describe("the packed table", () => {
       table.compact(revision - 1000, 10);
       if (revision === 5000) bytes = table.memoryBytes;
     }
-    // The queue of events may have one chunk more or less.
+    // The event queue may differ by one chunk.
     assert.ok(table.memoryBytes <= bytes + 65_536);
     assert.equal(table.version(table.find(keyOf(1))), 50_000);
   });
 
-  test("uses the memory of large values again, also for values that are a little longer", () => {
+  test("reuses the memory of large values, even for slightly larger ones", () => {
     const table = create();
     let buffers = 0;
     table.onSharedGrowth(({ buffer }) => (buffers += buffer === undefined ? 0 : 1));
@@ -210,7 +210,7 @@ describe("the packed table", () => {
     assert.ok(table.memoryBytes < 20 * 1_048_576, `${table.memoryBytes} bytes`);
   });
 
-  test("keeps revisions and versions above 32 bits", () => {
+  test("supports revisions and versions beyond 32 bits", () => {
     const table = create();
     const high = 2 ** 53 - 10;
     const ref = table.restore({
@@ -230,7 +230,7 @@ describe("the packed table", () => {
     assert.equal(table.lease(next), "ffffffff00000001");
   });
 
-  test("tells before a put that its address space is used up", () => {
+  test("reports address space exhaustion before a put", () => {
     const table = createTable({ hashSeed: seed, slabsMax: 6 });
     let revision = 1;
     while (table.fits(300_000))
@@ -240,7 +240,7 @@ describe("the packed table", () => {
     assert.equal(create().fits(2 ** 29), false);
   });
 
-  test("keeps data and events apart: a restored key has no event, and its deletion has one", () => {
+  test("separates data from events: a restored key has no event, but its deletion does", () => {
     const table = create();
     table.restore({ key: keyOf(1), value: bytesOf(1, 1), revision: 5, createRevision: 2, version: 3, lease: undefined });
     assert.equal(table.endEvent, 0);
@@ -255,7 +255,7 @@ describe("the packed table", () => {
     assert.equal(table.dataBytes, 0);
   });
 
-  test("breaks an invariant if it is misused", () => {
+  test("fails an invariant when misused", () => {
     const table = create();
     const broken = /broken invariant/;
     assert.throws(() => table.put({ key: bytesOf(0, 0), value: bytesOf(1, 1), revision: 2, lease: undefined }), broken);

@@ -1,20 +1,20 @@
 /**
- * The implementation of Table. Keys and records lie packed in slabs of SharedArrayBuffer
- * (layout.ts, slabs.ts). A hash index finds single keys (key-index.ts), and a B+tree with counts
- * orders them (key-order.ts). The events are a queue of references (event-queue.ts). There is no
- * JavaScript object for a key or a record, and nothing is ever rebuilt as a whole.
+ * The implementation of Table. Keys and records are packed into SharedArrayBuffer slabs (layout.ts,
+ * slabs.ts). A hash index serves point lookups (key-index.ts), a counted B+tree orders the keys
+ * (key-order.ts), and events are a queue of references (event-queue.ts). Keys and records have no
+ * JavaScript objects, and no structure is ever rebuilt as a whole.
  *
- * Logical sizes are equal on all tables that hold the same records and events:
+ * Logical sizes are identical on all tables that hold the same records and events:
  *
- * * A record counts 64 bytes and its value. A deletion counts 64 bytes and its key.
- * * A key that has a record counts its own bytes. An event counts 16.
+ * * A record counts as 64 bytes plus its value, and a tombstone as 64 bytes plus its key.
+ * * A key that has a record counts as its own length. An event counts as 16 bytes.
  * * `dataBytes` is the sum over all records and keys.
- * * `historyBytes` is the sum over all events, all deletions, and all puts that were superseded.
+ * * `historyBytes` is the sum over all events, tombstones and superseded puts.
  *
- * The sizes go down as compact() does its work, not when it is first called.
+ * The sizes shrink as compact() makes progress, not when it is first called.
  *
- * One thread writes. SharedTableReader reads in other threads. shared-control.ts explains how they
- * are kept in order.
+ * There is a single writer thread, and other threads read through SharedTableReader.
+ * shared-control.ts describes how they synchronize.
  */
 import { copyFromSlab, copyIntoSlab } from "./word-copy.ts";
 import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "./logical-bytes.ts";
@@ -64,37 +64,34 @@ import { PackedCursor } from "./table-cursor.ts";
 
 const DELETION_CAUSES: readonly DeletionCause[] = ["request", "expiry", "revocation"];
 const NO_VALUE = new Uint8Array(0);
-/** How many freed places may wait for the readers to be warned. */
+/** Maximum number of unlinked allocations that can wait for the readers to be notified. */
 const UNLINKED_MAX = 4096;
-/**
- * Compacting one event frees at most the record before it, the event's own record, and its key.
- */
+/** Compacting one event frees at most the previous record, the event's own record, and its key. */
 const UNLINKED_BY_EVENT = 3;
-/** How many events compaction looks at ahead of time. See #checkAhead(). */
+/** The number of events that compaction prefetches. See #checkAhead(). */
 const TOUCHED_AHEAD = 32;
-/** A put needs at most one place for the key and one for the record. */
+/** A put needs at most two allocations: one for the key and one for the record. */
 const SLABS_OF_A_PUT = 2;
 
-/** The options of a table. */
 export interface TableOptions {
   /**
-   * 64 random bits that must stay secret from clients. A client that knew them could choose keys
-   * whose hashes are equal. The seed does not change any answer.
+   * 64 random bits that must be kept secret from clients, who could otherwise choose keys with
+   * colliding hashes. The seed does not affect any result.
    */
   readonly hashSeed: { readonly low: number; readonly high: number };
   /**
-   * A lower bound on memory, for tests. The default is 32,768 slabs. A slab has 1 MiB, or more if
-   * it holds one large value.
+   * A reduced memory limit, for tests. Defaults to 32,768 slabs. A slab is 1 MiB, or more if it
+   * holds one large value.
    */
   readonly slabsMax?: number;
 }
 
-/** Makes an empty table in which nothing is published. */
+/** Creates an empty table with no published revision. */
 export function createTable(options: TableOptions): PackedTable {
   return new PackedTable(options);
 }
 
-/** The methods without a comment are described in the interface Table. */
+/** Methods without a comment are documented in the Table interface. */
 export class PackedTable implements Table {
   readonly #control: SharedControl = new SharedControl();
   readonly #slabs: Slabs;
@@ -149,9 +146,9 @@ export class PackedTable implements Table {
   }
 
   /**
-   * Tells whether there is room for a further put with this many bytes of key and value. The
-   * address space has 32 GiB for small records and 32,767 buffers. A put without room breaks an
-   * invariant, so the caller asks first.
+   * Returns whether there is capacity for another put whose key and value have this size. The
+   * address space allows 32 GiB of small records and 32,767 buffers. A put that does not fit
+   * violates an invariant, so callers must check first.
    */
   fits(bytes: number): boolean {
     return bytes <= VALUE_BYTES_MAX && this.#slabs.slabsLeft >= SLABS_OF_A_PUT && this.#held < INDEX_KEYS_MAX;
@@ -173,7 +170,7 @@ export class PackedTable implements Table {
     const hash = hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh);
     const at = this.#index.find(key, hash);
     const before = at === 0 ? 0 : this.#word(at, KEY_HEAD);
-    // A key that has no record, or that was deleted, begins again with version 1.
+    // A new or deleted key starts at version 1.
     const continues = before !== 0 && this.#isPut(before);
     const createRevision = continues ? this.createRevision(before) : revision;
     const version = continues ? this.version(before) + 1 : 1;
@@ -203,8 +200,8 @@ export class PackedTable implements Table {
   }
 
   /**
-   * Adds a record as it was elsewhere, without an event. The key must have no record. Records may
-   * be restored in any order of revisions. Later puts must not have lower ones.
+   * Inserts an existing record verbatim, without an event. The key must not have a record yet.
+   * Records may be restored in any revision order, but later puts must not have lower revisions.
    */
   restore(record: {
     readonly key: Uint8Array;
@@ -313,8 +310,8 @@ export class PackedTable implements Table {
   }
 
   /**
-   * Frees history. Everything that it frees must have been published, because readers could not
-   * see the change otherwise.
+   * Frees history. Only published revisions may be freed, since readers could not otherwise see the
+   * change.
    */
   compact(revision: number, recordsMax: number): boolean {
     let finished = true;
@@ -340,8 +337,8 @@ export class PackedTable implements Table {
   }
 
   /**
-   * Returns what another thread needs for a SharedTableReader. That thread must also receive every
-   * later growth, in order: see onSharedGrowth().
+   * Returns the handle from which another thread creates a SharedTableReader. That thread must also
+   * receive every later growth notification, in order: see onSharedGrowth().
    */
   share(): SharedTableHandle {
     return {
@@ -353,8 +350,8 @@ export class PackedTable implements Table {
   }
 
   /**
-   * Calls the listener for each buffer that is added or removed, during the change that causes it.
-   * Returns a function that removes the listener.
+   * Calls the listener synchronously whenever a buffer is added or removed. Returns a function that
+   * unsubscribes it.
    */
   onSharedGrowth(listener: (growth: SharedTableGrowth) => void): () => void {
     this.#listeners.push(listener);
@@ -364,7 +361,7 @@ export class PackedTable implements Table {
     };
   }
 
-  /** Sets a number that readers in other threads can see. The caller numbers them from 0 to 14. */
+  /** Publishes a number to readers in other threads. The caller assigns slots from 0 to 14. */
   setShared(slot: number, value: number): void {
     this.#control.setShared(slot, value);
   }
@@ -387,7 +384,7 @@ export class PackedTable implements Table {
     this.#lastRevision = revision;
   }
 
-  /** Writes a record to which nothing refers yet. The reference to its key is still missing. */
+  /** Writes a record that nothing references yet. Its key reference is left unset. */
   #allocateRecord(
     value: Uint8Array,
     lease: string | undefined,
@@ -438,7 +435,7 @@ export class PackedTable implements Table {
     this.#dataBytes += key.length;
   }
 
-  /** Makes the record the newest one of a key that already has one. */
+  /** Makes the record the newest one of an existing key. */
   #supersede(key: number, before: RecordRef, record: RecordRef): void {
     this.#setWord(record, RECORD_PREVIOUS, before);
     this.#setWord(record, RECORD_KEY, key);
@@ -457,9 +454,8 @@ export class PackedTable implements Table {
   }
 
   /**
-   * Removes the first event and frees the records that only this event kept: the put that it
-   * superseded, and the event's own record if it is a deletion. The record that follows a deletion
-   * then no longer refers to it.
+   * Removes the oldest event and frees the records that only it kept alive: the put that it
+   * superseded and, for a deletion, the tombstone, which is also unlinked from the record after it.
    */
   #compactEvent(event: RecordRef): void {
     this.#events.shift();
@@ -487,11 +483,11 @@ export class PackedTable implements Table {
   }
 
   /**
-   * Looks at the next events, and at the records before them, ahead of time.
+   * Prefetches the next events and their previous records.
    *
-   * The assertions are a side benefit. The purpose is to read one word of each record, which
-   * halves the time of compaction. The records lie anywhere in memory. Reading many in a row lets
-   * the processor wait for all of them at once, and not for each one by itself.
+   * The assertions are a side benefit. The point is to touch one word of each record, which halves
+   * compaction time: records are scattered in memory, and loading many in a row lets the CPU
+   * overlap the cache misses.
    */
   #checkAhead(events: number): void {
     const first = this.#events.first;
@@ -515,9 +511,7 @@ export class PackedTable implements Table {
     this.#unlinked[this.#unlinkedCount++] = ref;
   }
 
-  /**
-   * Frees the places that were unlinked, after warning the readers that may still look at them.
-   */
+  /** Notifies readers that may still be using the unlinked allocations, then frees them. */
   #reclaim(): void {
     if (this.#unlinkedCount === 0 && !this.#index.retired) return;
     this.#control.reclaim();

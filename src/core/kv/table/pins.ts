@@ -1,28 +1,25 @@
 /**
- * Pins mark revisions that somebody is still reading. A pin delays the freeing of memory on this
- * member only. The compact revision, which all members share, does not wait for pins. After it has
- * passed a pinned revision, only the holder of the pin can still read there.
+ * Pins mark revisions that are still being read. A pin only delays freeing memory on this member.
+ * The replicated compact revision does not wait for pins, and once it has passed a pinned revision,
+ * only the pin's holder can read there.
  */
 
-/** Scans may hold this many pins. Their clients decide for how long. */
+/** Maximum number of pins held by scans, whose duration is up to the client. */
 export const SCANS_MAX = 10_000;
-/** Every range needs a pin for a moment, so scans must not be able to take them all. */
+/** Every range read needs a pin briefly, so scans must not be able to exhaust them. */
 export const PINS_MAX: number = 2 * SCANS_MAX;
 
 /** Keeps one revision readable until it is released. */
 export interface Pin {
   readonly revision: number;
-  /** Releases the pin. Further calls do nothing. */
+  /** Releases the pin. Idempotent. */
   release(): void;
 }
 
 /** All pins of one machine. */
 export class Pins {
   readonly #held: HeldPin[] = [];
-  /**
-   * The lowest pinned revision, or Infinity if there are no pins. It is undefined if it has to be
-   * searched for.
-   */
+  /** The lowest pinned revision, Infinity if there are no pins, or undefined if it must be recomputed. */
   #lowest: number | undefined = Number.POSITIVE_INFINITY;
 
   get count(): number {
@@ -37,14 +34,14 @@ export class Pins {
     return this.#lowest;
   }
 
-  /** Pins a revision. Returns undefined if there are PINS_MAX pins. */
+  /** Pins a revision. Returns undefined if PINS_MAX pins are already held. */
   hold(revision: number): Pin | undefined {
     return this.#held.length >= PINS_MAX ? undefined : this.holdAnyway(revision);
   }
 
   /**
-   * Pins a revision without a bound. This is for the few readers that the node itself starts one
-   * at a time, such as snapshots.
+   * Pins a revision regardless of the limit. For the few readers that the node itself starts one at
+   * a time, such as snapshots.
    */
   holdAnyway(revision: number): Pin {
     const pin = new HeldPin(revision, this.#held.length, this);
@@ -53,10 +50,7 @@ export class Pins {
     return pin;
   }
 
-  /**
-   * Tells whether exactly this revision is pinned. The function looks at all pins, so call it only
-   * if the answer matters.
-   */
+  /** Returns whether exactly this revision is pinned. This scans all pins, so call it only when necessary. */
   holds(revision: number): boolean {
     return this.#held.some((pin) => pin.revision === revision);
   }

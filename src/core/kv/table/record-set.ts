@@ -1,14 +1,11 @@
 /**
- * A set of records that can hold millions without a long pause. A large Set copies all of its
- * content when it grows. So this class spreads a large set over many small ones. Most sets are
- * small and use a single Set. The order has no meaning.
+ * An unordered set of records that can grow to millions without a long pause. A large Set copies
+ * its entire contents when it resizes, so large sets are sharded across many small ones. Most sets
+ * are small and use a single Set.
  */
 import type { RecordRef } from "./table.ts";
 
-/**
- * The size at which a set is spread over SHARDS sets. This happens once and takes a few
- * milliseconds.
- */
+/** The size at which a set is split into SHARDS shards. This happens once and takes a few milliseconds. */
 const SPREAD_AT = 16_384;
 const SHARDS = 64;
 
@@ -35,15 +32,15 @@ export class RecordSet {
     return found;
   }
 
-  /** Returns all references. The set must not change while they are read. */
+  /** Iterates over all references. The set must not change during iteration. */
   *values(): IterableIterator<RecordRef> {
     for (const set of this.#sets) yield* set;
   }
 
   #setOf(ref: RecordRef): Set<RecordRef> {
     if (this.#sets.length === 1) return this.#sets[0]!;
-    // References are places in memory, so their low bits are often equal. They are mixed before
-    // some of them choose the set.
+    // References are memory addresses whose low bits often match, so mix them before choosing a
+    // shard.
     return this.#sets[(Math.imul(ref | 0, 0x9e37_79b1) >>> 16) & (SHARDS - 1)]!;
   }
 

@@ -1,16 +1,15 @@
 /**
- * The writer's side of the control block. Its few words tell readers in other threads what they
+ * The writer's side of the control block, a few words that determine what readers in other threads
  * may see.
  *
- * The writer writes a record where no reader looks and then links it with one atomic store. The
- * record does not change while it is linked. After it is unlinked, a reader may still be looking
- * at it. So its memory is used again only after the writer has raised `reclamations`. A reader
- * compares that number before and after it reads. If the number has changed, the reader discards
- * what it has read. This is like a sequence lock that the writer never holds: readers never wait,
- * and only have to read again if memory was reused.
+ * The writer builds a record where no reader can reach it, then links it with a single atomic
+ * store. A record is immutable while linked. Because a reader may still be using it after it is
+ * unlinked, its memory is reused only after the writer increments `reclamations`. A reader samples
+ * that counter before and after each read, and discards the result if it changed. This works like a
+ * seqlock that the writer never holds: readers never wait, and retry only if memory was reused.
  *
- * The slots are numbers behind an ordinary sequence lock. Both sides access them only with atomic
- * operations. JavaScript gives these one total order on every processor.
+ * The slots are numbers protected by an ordinary seqlock. Both sides access them only through
+ * atomics, which JavaScript makes sequentially consistent on every CPU.
  */
 import {
   CONTROL_RECLAMATIONS,
@@ -25,13 +24,13 @@ import { assert } from "../../assert.ts";
 const PUBLISHED_LOW: number = CONTROL_SLOTS;
 const PUBLISHED_HIGH: number = CONTROL_SLOTS + 1;
 
-/** The control block of one table, on the writer's side. */
+/** The writer's side of a table's control block. */
 export class SharedControl {
   readonly buffer: SharedArrayBuffer = new SharedArrayBuffer(CONTROL_WORDS * 4);
   readonly words: Uint32Array = new Uint32Array(this.buffer);
   readonly #float: Float64Array = new Float64Array(1);
   readonly #halves: Uint32Array = new Uint32Array(this.#float.buffer);
-  /** Keeps a copy of the values in the slots. */
+  /** A local copy of the slot values. */
   readonly #slots: Float64Array = new Float64Array(SHARED_SLOTS);
   #published = 0;
   #reclamations = 0;
@@ -47,15 +46,15 @@ export class SharedControl {
     const high = Math.floor(revision / 4294967296);
     const highBefore = Math.floor(this.#published / 4294967296);
     this.#published = revision;
-    // Usually only one word changes, and that needs no lock.
+    // Usually only the low word changes, which needs no lock.
     if (high === highBefore) Atomics.store(this.words, PUBLISHED_LOW, low);
     else this.#store(PUBLISHED_LOW, low, PUBLISHED_HIGH, high);
   }
 
-  /** Sets a number for the owner of the table, in a slot from 0 to SHARED_SLOTS - 2. */
+  /** Sets a number on behalf of the table's owner, in a slot from 0 to SHARED_SLOTS - 2. */
   setShared(slot: number, value: number): void {
     assert(Number.isInteger(slot) && slot >= 0 && slot < SHARED_SLOTS - 1, "a shared slot exists");
-    // The node sets all slots in each turn, and few of them change.
+    // The node sets every slot in each iteration of its loop, and few of them change.
     if (this.#slots[slot] === value) return;
     this.#slots[slot] = value;
     this.#float[0] = value;
@@ -63,15 +62,12 @@ export class SharedControl {
     this.#store(at, this.#halves[0]!, at + 1, this.#halves[1]!);
   }
 
-  /**
-   * Warns the readers: one that began earlier will find out that the memory it has read may have
-   * been used again.
-   */
+  /** Notifies readers: any read already in progress will detect that its memory may have been reused. */
   reclaim(): void {
     this.#reclamations = (this.#reclamations + 1) >>> 0;
     Atomics.store(this.words, CONTROL_RECLAMATIONS, this.#reclamations);
-    // The atomic load makes sure that the plain writes which reuse the memory do not become
-    // visible before the store.
+    // The atomic load keeps the plain writes that reuse the memory from becoming visible before the
+    // store.
     Atomics.load(this.words, CONTROL_RECLAMATIONS);
   }
 

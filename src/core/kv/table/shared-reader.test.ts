@@ -19,7 +19,7 @@ function put(table: PackedTable, i: number, revision: number, bytes: number, lea
 }
 
 describe("a reader of a shared table", () => {
-  test("returns the same as the table, in bytes that nobody else changes", () => {
+  test("returns the same data as the table, in private buffers", () => {
     const table = createTable({ hashSeed });
     put(table, 1, 2, 0);
     put(table, 1, 3, 5, "00000000000000ff");
@@ -60,7 +60,7 @@ describe("a reader of a shared table", () => {
     assert.deepEqual(revisions(), [4, 4, undefined]);
   });
 
-  test("gives up on a key with very many changes that are not published", () => {
+  test("bails out on a key with too many unpublished changes", () => {
     const table = createTable({ hashSeed });
     put(table, 1, 1, 1);
     table.publish(1);
@@ -92,7 +92,7 @@ describe("a reader of a shared table", () => {
     const table = createTable({ hashSeed });
     const growths: SharedTableGrowth[] = [];
     table.onSharedGrowth((growth) => growths.push(growth));
-    // They are larger than what is kept of freed memory.
+    // These values are too large for the pool of freed memory.
     put(table, 1, 2, 17_000_000);
     table.publish(2);
     const reader = new SharedTableReader(table.share());
@@ -111,7 +111,7 @@ describe("a reader of a shared table", () => {
     assert.ok(typeof hit === "object" && hit.value.length === 18_000_000);
   });
 
-  test("reads the numbers that the table's owner sets", () => {
+  test("reads the shared numbers set by the table's owner", () => {
     const table = createTable({ hashSeed });
     const reader = new SharedTableReader(table.share());
     assert.equal(reader.shared(3), 0);
@@ -122,7 +122,7 @@ describe("a reader of a shared table", () => {
     assert.throws(() => table.setShared(15, 1), /broken invariant/);
   });
 
-  test("neither throws nor loops on memory full of garbage", () => {
+  test("neither throws nor loops on corrupt memory", () => {
     fc.assert(
       fc.property(fc.array(fc.tuple(fc.nat(), fc.nat(0xffffffff)), { minLength: 50, maxLength: 400, size: "max" }), (garbage) => {
         const table = createTable({ hashSeed });
@@ -133,7 +133,7 @@ describe("a reader of a shared table", () => {
         const index = new Uint32Array(handle.buffers.find((buffer) => buffer.kind === "index")!.buffer!);
         const used = [...index.keys()].filter((at) => index[at] !== 0);
         for (const [place, word] of garbage) {
-          // The used part of each buffer is at its beginning, except in the index.
+          // Each buffer except the index is filled from its start.
           const { kind, buffer } = handle.buffers[place % handle.buffers.length]!;
           const words = new Uint32Array(buffer!);
           words[kind === "index" ? used[place % used.length]! : place % 1500] =
@@ -163,7 +163,7 @@ describe("a reader of a shared table", () => {
       let revision = 0;
       while (Atomics.load(stopped, 0) === 0) {
         for (let turns = 0; turns < 500; turns++) {
-          // A few revisions are published together, and almost all of the past is freed at once.
+          // Publish a few revisions together, and free almost all history immediately.
           for (let i = 0; i < 1 + (turns % 7); i++) {
             const key = historyKey(++revision % HISTORY_KEYS);
             if (isDeletion(revision)) table.delete({ key, revision, cause: "expiry" });
@@ -172,7 +172,7 @@ describe("a reader of a shared table", () => {
           table.publish(revision);
           if (turns % 3 === 0) table.compact(revision - (turns % 2) * 20, 1000);
         }
-        // The reader is told of new and removed buffers between turns.
+        // The reader learns of added and removed buffers between iterations.
         await new Promise((resolve) => setImmediate(resolve));
       }
       const [report] = await reported;

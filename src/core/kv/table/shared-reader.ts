@@ -1,14 +1,13 @@
 /**
- * Reads single keys of a table from another thread of the process. The call returns at once,
- * without a message to the table's thread. It reads the shared memory as of the published
- * revision.
+ * Reads single keys of a table from another thread in the same process. Reads are synchronous and
+ * go directly to shared memory at the published revision, without a message to the table's thread.
  *
- * The memory may be used for something else while it is read. The table's count of reclamations
- * shows this afterwards, and the reader then reads again. Until it knows, it may be looking at
- * garbage. So every loop here is bounded, and every position is checked against its buffer.
+ * Memory can be reused while it is being read. The reader detects this afterward from the table's
+ * reclamation counter and retries. Until then it may be looking at garbage, so every loop here is
+ * bounded and every offset is bounds-checked.
  *
- * This class reads one key at one moment. Ranges, several keys at one revision, and past revisions
- * are read in the table's own thread.
+ * This class reads only one key at a time. Ranges, multiple keys at one revision, and past
+ * revisions are read in the table's own thread.
  */
 import { hashKey } from "./key-hash.ts";
 import {
@@ -51,31 +50,29 @@ import {
 
 export type { SharedTableGrowth, SharedTableHandle } from "./layout.ts";
 
-/** A key's record as of the published revision. It belongs to the caller. */
+/** A key's record at the published revision, owned by the caller. */
 export interface SharedHit {
   readonly createRevision: number;
   readonly modRevision: number;
   readonly version: number;
   readonly lease: string | undefined;
   /**
-   * Nobody else writes to these bytes. A small value shares its ArrayBuffer with others and keeps
-   * that whole buffer in memory.
+   * Nothing else writes to these bytes. A small value shares its ArrayBuffer with others and
+   * retains that whole buffer.
    */
   readonly value: Uint8Array<ArrayBuffer>;
 }
 
-/**
- * The number of attempts before the reader gives up because the writer frees memory all the time.
- */
+/** Maximum number of attempts when the writer keeps reclaiming memory. */
 const TRIES_MAX = 8;
-/** The number of unpublished records of one key that the reader skips before it gives up. */
+/** Maximum number of a key's unpublished records to skip before abandoning the read. */
 const UNPUBLISHED_MAX = 4096;
 /**
- * How often the reader tries to read a slot. Each attempt takes a few nanoseconds. The writer's
- * thread may have been interrupted in the middle of a change.
+ * Maximum number of attempts to read a slot, at a few nanoseconds each. The writer thread may have
+ * been preempted in the middle of an update.
  */
 const SLOT_TRIES_MAX = 10_000;
-/** Values up to this size are copied into buffers that they share. */
+/** Values up to this size are copied into pooled buffers. */
 const POOLED_BYTES_MAX = 1024;
 const POOL_BYTES = 16_384;
 const AGAIN = "again";
@@ -104,8 +101,8 @@ export class SharedTableReader {
   }
 
   /**
-   * Takes note of a buffer that was added or removed. The calls must be in the order in which the
-   * table reported the changes. Until then, keys in a new buffer are answered with "retry".
+   * Registers a buffer that was added or removed. Calls must be made in the order in which the
+   * table reported the changes. Until a new buffer is registered, reads of its keys return "retry".
    */
   add(growth: SharedTableGrowth): void {
     const { kind, number, epoch, buffer } = growth;
@@ -124,20 +121,20 @@ export class SharedTableReader {
   }
 
   /**
-   * Returns the record of the key in the first `keyBytes` bytes of `key`, or undefined if the key
+   * Returns the record for the key in the first `keyBytes` bytes of `key`, or undefined if the key
    * is absent or deleted.
    *
-   * The result is "retry" if this thread cannot tell and the table's own thread has to be asked.
-   * Either the record lies in a buffer that is not known here yet, or its memory was reclaimed
-   * during each of eight attempts.
+   * Returns "retry" if the read must go to the table's own thread, either because the record is in
+   * a buffer that is not registered here yet or because memory was reclaimed during all eight
+   * attempts.
    */
   get(key: Uint8Array, keyBytes: number = key.length): SharedHit | undefined | "retry" {
     const hash = hashKey(key, 0, keyBytes, this.#seedLow, this.#seedHigh);
     for (let tries = 0; tries < TRIES_MAX; tries++) {
       const before = Atomics.load(this.#control, CONTROL_RECLAMATIONS);
       const answer = this.#read(key, keyBytes, hash);
-      // Atomics.add with 0 counts as a write, so it cannot happen before the plain reads above it.
-      // A load could, on arm64.
+      // Atomics.add with 0 counts as a write, so it cannot be reordered before the plain reads
+      // above. On arm64, a load could be.
       if (Atomics.add(this.#control, CONTROL_RECLAMATIONS, 0) !== before || answer === AGAIN) continue;
       return answer;
     }
@@ -145,8 +142,8 @@ export class SharedTableReader {
   }
 
   /**
-   * Returns the newest revision that get() may answer from. It is NaN if the writer's thread was
-   * interrupted while it changed the number.
+   * Returns the newest revision that get() can read, or NaN if the writer thread was preempted
+   * while updating it.
    */
   published(): number {
     if (!this.#readSlot(CONTROL_SLOTS)) return Number.NaN;
@@ -154,8 +151,8 @@ export class SharedTableReader {
   }
 
   /**
-   * Returns the number that the table's owner has set in this slot, at first 0. It is NaN if the
-   * owner's thread was interrupted while it changed a slot.
+   * Returns the number that the table's owner set in this slot (initially 0), or NaN if the owner's
+   * thread was preempted while updating a slot.
    */
   shared(slot: number): number {
     return this.#readSlot(CONTROL_SLOTS + 2 + slot * 2) ? this.#float[0]! : Number.NaN;
@@ -184,8 +181,8 @@ export class SharedTableReader {
     for (let skipped = 0; skipped < UNPUBLISHED_MAX; skipped++) {
       if (ref === 0) {
         // Either the key had no record at the published revision, or that record was compacted
-        // after this read began. In the second case a newer revision was published meanwhile, so
-        // the reader tries again.
+        // after this read started. In the latter case a newer revision has been published since, so
+        // retry.
         return this.published() === published ? undefined : AGAIN;
       }
       const slab = ref >>> SLAB_UNITS_LOG2;
@@ -201,7 +198,7 @@ export class SharedTableReader {
 
   /**
    * Returns the key's reference, 0 if the key is absent, or SLOT_DELETED if this thread cannot
-   * tell.
+   * determine which.
    */
   #find(key: Uint8Array, keyBytes: number, hash: number): number {
     const depth = Math.min(Atomics.load(this.#control, CONTROL_DEPTH), DIRECTORY_DEPTH_MAX);
@@ -222,10 +219,7 @@ export class SharedTableReader {
     return 0;
   }
 
-  /**
-   * Tells whether the buffer that is known here under this number is the one that the table uses
-   * now.
-   */
+  /** Returns whether this reader's buffer for the slab is the one that the table currently uses. */
   #isKnown(slab: number): boolean {
     return this.#words[slab] !== undefined && this.#epochs[slab] === Atomics.load(this.#control, CONTROL_EPOCHS + slab);
   }
@@ -262,8 +256,8 @@ export class SharedTableReader {
   }
 
   /**
-   * Copies a small value into a buffer that many values share. A separate ArrayBuffer for each
-   * would cost more than the rest of the read. Values begin at whole words.
+   * Copies a small value into a pooled buffer, since a separate ArrayBuffer would cost more than
+   * the rest of the read. Values are word-aligned.
    */
   #pooled(words: Uint32Array, from: number, length: number): Uint8Array<ArrayBuffer> {
     const count = (length + 3) >>> 2;

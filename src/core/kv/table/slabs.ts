@@ -1,16 +1,17 @@
 /**
- * The memory for keys and records. It consists of slabs of 1 MiB, each divided into places of one
- * size. Neighbouring sizes differ by about 12 %.
+ * The slab allocator for keys and records. Each 1 MiB slab is divided into slots of one size class,
+ * and adjacent classes differ by about 12%.
  *
- * A freed place returns to its slab. An empty slab goes to a pool, from which any size may take
- * it. If the pool is too large, its oldest slabs are freed. Anything larger than a quarter of a
- * slab gets a slab of its own, whose buffer is as large as the place. Nothing is ever moved.
+ * A freed slot returns to its slab. An empty slab goes to a pool shared by all size classes, which
+ * frees its oldest slabs when it grows too large. An allocation larger than a quarter of a slab
+ * gets a dedicated slab with a buffer of matching size. Nothing is ever moved.
  *
- * Large slabs are used again, too, because freeing a buffer takes long. V8 does not count shared
- * memory, and each thread that has seen a buffer holds it until it collects its garbage.
+ * Large slabs are pooled too, because a buffer takes a long time to be freed: V8 does not account
+ * for shared memory, and every thread that has seen a buffer retains it until its next garbage
+ * collection.
  *
- * This has a price. If the load changes from many small values to many large ones, but a few small
- * ones remain, their slabs remain too.
+ * The cost is fragmentation. If the workload shifts from many small values to many large ones, the
+ * few remaining small values keep their slabs alive.
  */
 import { assert } from "../../assert.ts";
 import {
@@ -24,23 +25,23 @@ import {
   type SharedTableGrowth,
 } from "./layout.ts";
 
-/** Anything larger than this gets a slab of its own. */
+/** Larger allocations get a dedicated slab. */
 const PLACE_UNITS_MAX = SLAB_UNITS / 4;
 const SIZES = 104;
-/** The size number of a slab that holds one large place, and that of a slab in the pool. */
+/** Pseudo size classes for a slab that holds one large allocation, and for a pooled slab. */
 const LARGE = 254;
 const POOLED = 255;
-/** The pool may hold an eighth of all memory, and at least this much. */
+/** The pool may hold an eighth of all memory, or this much if that is larger. */
 const POOL_BYTES_MIN: number = 4 * SLAB_BYTES;
-/** A slab from the pool may be larger than needed by this part. */
+/** The fraction by which a pooled slab may exceed the requested size. */
 const SPARE_SHARE = 1 / 4;
 
 const NO_WORDS = new Uint32Array(0);
 const NO_BYTES = new Uint8Array(0);
 
 /**
- * Returns the number of the smallest size that has room for this many units. Up to 16 units there
- * is a size for each number. Above that, there are eight sizes for each doubling.
+ * Returns the smallest size class that fits this many units. There is one class per size up to 16
+ * units, and eight classes per doubling above that.
  */
 export function sizeOfUnits(units: number): number {
   if (units <= 16) return units - 1;
@@ -48,7 +49,7 @@ export function sizeOfUnits(units: number): number {
   return 16 + (log2 - 4) * 8 + ((units - 1) >> (log2 - 3)) - 8;
 }
 
-/** Returns the number of units in a place of this size. */
+/** Returns the number of units in a slot of this size class. */
 export function unitsOfSize(size: number): number {
   if (size < 16) return size + 1;
   return ((((size - 16) & 7) + 9) << ((size - 16) >> 3)) << 1;
@@ -57,12 +58,12 @@ export function unitsOfSize(size: number): number {
 /** The slabs of one table. */
 export class Slabs {
   /**
-   * The buffers by slab number, empty if there is none. The first word of a place is at (ref &
+   * Buffers by slab number, empty if there is none. A slot's first word is at (ref &
    * SLAB_UNITS_MASK) << 1.
    */
   readonly words: Uint32Array[] = [NO_WORDS];
   readonly bytes: Uint8Array[] = [NO_BYTES];
-  /** The bytes of all buffers, including those in the pool. */
+  /** Total size of all buffers, including pooled ones. */
   memoryBytes = 0;
 
   readonly #control: Uint32Array;
@@ -71,8 +72,8 @@ export class Slabs {
   #epoch = 0;
 
   /**
-   * For each slab: its size, the places in use, the first freed place plus 1, the first unit that
-   * was never used, and its neighbours in the list of `#open`.
+   * Per slab: its size class, the number of slots in use, the head of its free list plus 1, the
+   * first never-used unit, and its neighbors in the `#open` list.
    */
   readonly #size: number[] = [POOLED];
   readonly #used: number[] = [0];
@@ -80,9 +81,9 @@ export class Slabs {
   readonly #fresh: number[] = [0];
   readonly #next: number[] = [0];
   readonly #previous: number[] = [0];
-  /** For each size: the first slab of a list of those with a free place, or 0. */
+  /** Per size class: the head of the list of slabs with a free slot, or 0. */
   readonly #open: Uint16Array = new Uint16Array(SIZES);
-  /** Empty slabs, the one that was emptied last behind the others. */
+  /** Empty slabs, most recently emptied last. */
   readonly #pool: number[] = [];
   #pooledBytes = 0;
   readonly #unused: number[] = [];
@@ -103,7 +104,7 @@ export class Slabs {
     return this.#slabsMax - this.words.length + this.#unused.length + this.#pool.length;
   }
 
-  /** Returns all buffers, in the form in which a new reader has to be told of them. */
+  /** Returns all buffers, as the notifications that a new reader needs. */
   buffers(): SharedTableGrowth[] {
     const buffers: SharedTableGrowth[] = [];
     for (let slab = 1; slab < this.words.length; slab++) {
@@ -115,10 +116,7 @@ export class Slabs {
     return buffers;
   }
 
-  /**
-   * Returns a place of at least this many bytes, with undefined content. The caller must check
-   * `slabsLeft` first.
-   */
+  /** Allocates at least this many uninitialized bytes. The caller must check `slabsLeft` first. */
   allocate(bytes: number): number {
     const units = (bytes + 7) >>> 3;
     if (units > PLACE_UNITS_MAX) return this.#allocateLarge(units);
@@ -141,8 +139,8 @@ export class Slabs {
   }
 
   /**
-   * Frees a place. Its first word is overwritten at once, so no reader may be able to reach it any
-   * more.
+   * Frees an allocation. Its first word is overwritten immediately, so it must already be
+   * unreachable for readers.
    */
   release(ref: number): void {
     const slab = ref >>> SLAB_UNITS_LOG2;
@@ -158,8 +156,8 @@ export class Slabs {
     this.#freed[slab] = unit + 1;
     const used = --this.#used[slab]!;
     if (wasFull) this.#link(slab, size);
-    // The last slab of a size with a free place is kept. Otherwise a put and its compaction could
-    // take and return the same slab again and again.
+    // Keep a size class's last slab with a free slot. Otherwise a put and its compaction could
+    // repeatedly take and return the same slab.
     if (used === 0 && (this.#open[size] !== slab || this.#next[slab] !== 0)) {
       this.#unlink(slab, size);
       this.#keep(slab);
@@ -182,7 +180,8 @@ export class Slabs {
 
   #allocateLarge(units: number): number {
     assert(units <= (VALUE_BYTES_MAX >>> 3) + SLAB_UNITS, "a value's size fits into its record");
-    // Rounded up as small places are, so that values of similar sizes find each other's slabs.
+    // Round up as for small allocations, so that values of similar size can reuse each other's
+    // slabs.
     const slab = this.#take(unitsOfSize(sizeOfUnits(units)) * 8);
     this.#size[slab] = LARGE;
     return (slab << SLAB_UNITS_LOG2) >>> 0;
@@ -202,7 +201,7 @@ export class Slabs {
     return this.#add(bytes);
   }
 
-  /** Puts an empty slab into the pool. */
+  /** Returns an empty slab to the pool. */
   #keep(slab: number): void {
     this.#size[slab] = POOLED;
     this.#pool.push(slab);
@@ -240,8 +239,8 @@ export class Slabs {
   }
 
   #tell(slab: number, buffer: SharedArrayBuffer | undefined): void {
-    // The epoch tells a reader that has not heard of this change that its buffer for this number
-    // is out of date.
+    // The epoch lets a reader that has not been notified yet detect that its buffer for this slab
+    // is stale.
     this.#epoch = (this.#epoch + 1) >>> 0;
     Atomics.store(this.#control, CONTROL_EPOCHS + slab, this.#epoch);
     this.#onGrowth({ kind: "records", number: slab, epoch: this.#epoch, buffer });

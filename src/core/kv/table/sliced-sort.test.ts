@@ -3,7 +3,7 @@ import { test } from "node:test";
 import fc from "fast-check";
 import { SlicedSort } from "./sliced-sort.ts";
 
-test("the result equals that of a stable sort, whatever the slices", () => {
+test("the result matches a stable sort regardless of slicing", () => {
   fc.assert(
     fc.property(fc.array(fc.nat(9), { maxLength: 70 }), fc.integer({ min: 1, max: 20 }), (values, slice) => {
       const sort = new SlicedSort(values.length, (left, right) => values[left]! - values[right]!);

@@ -1,20 +1,17 @@
 /**
- * A stable merge sort that can pause after any number of comparisons and continue later. So
- * sorting a million keys does not delay a heartbeat.
+ * An incremental, stable merge sort that can pause after any number of comparisons, so that sorting
+ * a million keys does not delay a heartbeat.
  */
 
 /** Sorts positions, not values, so that the caller's data does not move. */
 export class SlicedSort {
   /** The positions in sorted order, once step() has returned true. */
   order: Uint32Array;
-  /**
-   * How many further comparisons the last one counts for. `compare` sets this if a comparison took
-   * long.
-   */
+  /** The extra cost of the last comparison, in comparisons. `compare` sets it after an expensive one. */
   extraCost = 0;
   readonly #compare: (left: number, right: number) => number;
   #spare: Uint32Array;
-  /** Runs of this length are sorted. The two runs that begin at `#start` are being merged. */
+  /** Runs of this length are sorted. The two runs starting at `#start` are being merged. */
   #width = 1;
   #start = 0;
   #left = 0;

@@ -1,7 +1,6 @@
 /**
- * Walks over the keys of an interval. It stays correct while keys are added and removed: it
- * remembers the last key that it returned, and searches for its position again if the order has
- * changed.
+ * Iterates over the keys in an interval. The cursor stays valid while keys are added and removed:
+ * it saves the last key that it returned and seeks again if the tree has changed.
  */
 import type { KeyInterval } from "../../bytes.ts";
 import type { RecordRef, TableCursor } from "./table.ts";
@@ -18,7 +17,7 @@ export class PackedCursor implements TableCursor {
   readonly #end: Uint8Array | undefined;
   readonly #ascending: boolean;
   readonly #liveOnly: boolean;
-  /** A copy of the last key that was returned. The table may have freed the key itself. */
+  /** A copy of the last key returned, since the table may have freed the original. */
   #last: Uint8Array = new Uint8Array(32);
   #lastBytes = -1;
   #generation = -1;
@@ -56,8 +55,8 @@ export class PackedCursor implements TableCursor {
       this.#enter(this.#ascending ? this.#order.leaves.next(this.#leaf) : this.#order.leaves.previous(this.#leaf));
       this.#slot = this.#ascending ? this.#from : this.#to - 1;
     }
-    // A live cursor skips deleted keys. They may be put again later, so the next call searches for
-    // the position anew.
+    // A live cursor skips deleted keys, which may be put again later, so make the next call seek
+    // again.
     if (this.#liveOnly) this.#generation = -1;
     return 0;
   }
@@ -88,7 +87,7 @@ export class PackedCursor implements TableCursor {
     this.#to = end === undefined ? order.leaves.size(leaf) : order.slotsBelow(leaf, end, end.length, false);
   }
 
-  /** Returns the newest record of the slot's key and remembers the key. */
+  /** Returns the newest record of the slot's key and saves the key. */
   #take(slot: number): RecordRef {
     const key = this.#order.leaves.key(this.#leaf, slot);
     const slab = key >>> SLAB_UNITS_LOG2;

@@ -1,45 +1,42 @@
 /**
- * The memory of the data. It holds one packed record for each put and each deletion that is still
- * in history. The records of a key form a chain from the newest to the oldest. They lie in slabs
- * of SharedArrayBuffer, which any thread of the process may read. Only one thread writes.
+ * The in-memory MVCC table. It holds one packed record for every put and deletion still in history,
+ * and chains each key's records from newest to oldest. Records are stored in SharedArrayBuffer
+ * slabs, which one thread writes and any thread in the process may read.
  *
- * Three indexes lead to the records: a hash index for single keys, an ordered index with counts
- * for ranges, and the events in the order of their revisions.
+ * There are three indexes: a hash index for single keys, a counted ordered index for ranges, and
+ * the events in revision order.
  */
 import type { KeyInterval } from "../../bytes.ts";
 
-/** A place in the table's memory, or 0 for none. It is valid until compact() frees the record. */
+/** The address of a record in the table's memory, or 0 for none. Valid until compact() frees the record. */
 export type RecordRef = number;
 
 /** Why a key was deleted. */
 export type DeletionCause = "request" | "expiry" | "revocation";
 
-/**
- * Returns the newest records of an interval in key order. The table may change between two calls.
- */
+/** Iterates over the newest records of an interval in key order. The table may change between calls. */
 export interface TableCursor {
   /** Returns the next record, or 0 at the end. */
   next(): RecordRef;
 }
 
 /**
- * The memory of one state. PackedTable implements it, and tests compare that with a simple table.
+ * The in-memory storage of one state. Implemented by PackedTable, which tests compare against a
+ * simple table.
  */
 export interface Table {
   /** The number of live keys. */
   readonly keys: number;
-  /**
-   * The logical bytes (docs/formats.md). They are equal on all members that hold the same records.
-   */
+  /** The logical size (docs/formats.md). Identical on all members that hold the same records. */
   readonly dataBytes: number;
-  /** The bytes of memory that the table uses. */
+  /** The table's memory usage in bytes. */
   readonly memoryBytes: number;
 
-  /** Returns the newest record of the key, which may be a deletion, or 0 if there is none. */
+  /** Returns the key's newest record, which may be a tombstone, or 0 if there is none. */
   find(key: Uint8Array): RecordRef;
   /**
-   * Adds the newest record of its key. Revisions never go down. createRevision and version follow
-   * from the record before. The table copies key and value.
+   * Appends a record for a key, copying the key and value. Revisions must be nondecreasing.
+   * createRevision and version are derived from the previous record.
    */
   put(record: {
     readonly key: Uint8Array;
@@ -47,12 +44,9 @@ export interface Table {
     readonly revision: number;
     readonly lease: string | undefined;
   }): RecordRef;
-  /** Adds a deletion. The key must be live. */
+  /** Appends a tombstone. The key must be live. */
   delete(record: { readonly key: Uint8Array; readonly revision: number; readonly cause: DeletionCause }): RecordRef;
-  /**
-   * Adds a record as it was elsewhere, while a state is restored. `createRevision` and `version`
-   * are taken as given.
-   */
+  /** Inserts an existing record during a restore. `createRevision` and `version` are taken as given. */
   restore(record: {
     readonly key: Uint8Array;
     readonly value: Uint8Array;
@@ -63,24 +57,24 @@ export interface Table {
   }): RecordRef;
 
   revision(ref: RecordRef): number;
-  /** Returns the revision in which the key was created, or 0 for a deletion. */
+  /** Returns the revision at which the key was created, or 0 for a tombstone. */
   createRevision(ref: RecordRef): number;
-  /** Returns the version of the key, or 0 for a deletion. */
+  /** Returns the key's version, or 0 for a tombstone. */
   version(ref: RecordRef): number;
   lease(ref: RecordRef): string | undefined;
   /** Returns why the key was deleted, or undefined for a put. */
   deletionCause(ref: RecordRef): DeletionCause | undefined;
-  /** Returns the key's record before this one, or 0 if history no longer holds it. */
+  /** Returns the key's previous record, or 0 if it is no longer in history. */
   previous(ref: RecordRef): RecordRef;
   /**
-   * Return views into the slabs, valid until the next change of the table. Never pass them on to
-   * callers.
+   * key() and value() return views into the slabs that are valid until the table next changes.
+   * Never expose them to callers.
    */
   key(ref: RecordRef): Uint8Array;
   value(ref: RecordRef): Uint8Array;
-  /** Writes the key, and the value right behind it. That is faster than two views. */
+  /** Copies the key, directly followed by the value. Faster than creating two views. */
   copyKeyAndValue(ref: RecordRef, to: DataView, at: number, keysOnly: boolean): void;
-  /** Return the lengths of key and value without making a view. */
+  /** keyBytes() and valueBytes() return the lengths without creating a view. */
   keyBytes(ref: RecordRef): number;
   valueBytes(ref: RecordRef): number;
   /**
@@ -90,17 +84,17 @@ export interface Table {
   asOf(ref: RecordRef, revision: number): RecordRef;
 
   /**
-   * Begins a walk over an interval. With `which` "all", the default, it includes deleted keys
-   * whose deletion is still in history. With "live" it returns only the keys that are live when
-   * the cursor reaches them.
+   * Opens a cursor over an interval. With `which` set to "all" (the default), it includes deleted
+   * keys whose tombstones are still in history. With "live", it returns only keys that are live
+   * when the cursor reaches them.
    */
   cursor(interval: KeyInterval, order: "ascending" | "descending", which?: "all" | "live"): TableCursor;
   /** Counts the live keys in the interval, in logarithmic time. */
   count(interval: KeyInterval): number;
 
   /**
-   * The positions of the events that are held: from `firstEvent` up to, but not including,
-   * `endEvent`. Puts and deletions are numbered in the order in which they were applied.
+   * The retained events have positions from `firstEvent` (inclusive) to `endEvent` (exclusive).
+   * Puts and deletions are numbered in the order in which they were applied.
    */
   readonly firstEvent: number;
   readonly endEvent: number;
@@ -110,14 +104,13 @@ export interface Table {
    * there is none.
    */
   seekEvent(revision: number): number;
-  /** The logical bytes of history. */
+  /** The logical size of history. */
   readonly historyBytes: number;
 
   /**
-   * Frees what nobody can see at `revision` or later: records that were superseded at or before
-   * it, deletions at or before it, and their events. It handles at most `recordsMax` records and
-   * returns true when nothing is left to do. If a lower revision is pinned, the caller passes that
-   * one.
+   * Frees everything that is invisible at `revision` and later: records superseded at or before it,
+   * tombstones at or before it, and their events. Processes at most `recordsMax` records and
+   * returns true when done. If a lower revision is pinned, the caller must pass that one instead.
    */
   compact(revision: number, recordsMax: number): boolean;
 

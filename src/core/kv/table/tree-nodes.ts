@@ -1,26 +1,26 @@
 /**
- * The nodes of the ordered index. They have numbers instead of objects and lie in chunks of 128.
- * So the garbage collector has nothing to visit, and nothing moves when the tree grows. The words
- * of a node lie together, because a search uses most of them, and loading a page of memory is what
- * costs time.
+ * Node storage for the ordered index. Nodes are numbers rather than objects and are allocated in
+ * chunks of 128, so the garbage collector has nothing to trace and nothing moves as the tree grows.
+ * A node's words are contiguous, because a search uses most of them and its cost is dominated by
+ * loading memory pages.
  *
- * A slot holds the reference of a key and eight bytes of the key. They are the bytes behind the
- * beginning that all keys of the node share, and most comparisons need no more than them. In an
- * inner node, the key is always the lowest one below the slot's child.
+ * A slot holds a key's reference and the eight key bytes that follow the node's common prefix,
+ * which are enough for most comparisons. In an inner node, the key is always the lowest one in the
+ * child's subtree.
  *
  *   word 0  slots in use
- *   word 1  bytes that the keys share, or fewer
+ *   word 1  length of the keys' common prefix (may be an underestimate)
  *   word 2  next leaf, or next free node
- *   word 3  leaf before
+ *   word 3  previous leaf
  *   then columns of NODE_SLOTS words each:
- *     HIGH and LOW  eight bytes of the key, zeros behind its end
+ *     HIGH and LOW  eight bytes of the key, zero-padded
  *     KEYS          the key's reference
- *     COUNTS        leaf: 1 for a live key, else 0; inner node: live keys below the child
+ *     COUNTS        leaf: 1 for a live key, else 0; inner node: live keys under the child
  *     CHILDREN      inner node: the child
  */
 
 export const NODE_SLOTS = 64;
-/** Stands for the absence of a node. */
+/** The null node. */
 export const NONE = 0xffffffff;
 
 const SIZE = 0;
@@ -28,7 +28,7 @@ const SHARED = 1;
 const NEXT = 2;
 const PREVIOUS = 3;
 const HEADER_WORDS = 4;
-/** The position of each column, counted from the node's first word. */
+/** The offset of each column from the node's first word. */
 export const HIGH: number = HEADER_WORDS;
 export const LOW: number = HIGH + NODE_SLOTS;
 export const KEYS: number = LOW + NODE_SLOTS;
@@ -45,7 +45,7 @@ export class TreeNodes {
   readonly #nodeWords: number;
   readonly #chunks: Uint32Array[] = [];
   #nodes = 0;
-  /** The first free node. Free nodes are linked by NEXT. */
+  /** The head of the free list, which is linked through NEXT. */
   #free = NONE;
 
   constructor(kind: "leaf" | "inner") {
@@ -57,7 +57,7 @@ export class TreeNodes {
     return this.#chunks.length * CHUNK_NODES * this.#nodeWords * 4;
   }
 
-  /** Returns the chunk that holds the node. The node begins there at base(). */
+  /** Returns the chunk that holds the node, which starts at offset base(). */
   words(node: number): Uint32Array {
     return this.#chunks[node >>> CHUNK_LOG2]!;
   }
@@ -114,7 +114,7 @@ export class TreeNodes {
     this.words(node)[this.base(node) + COUNTS + slot] = count;
   }
 
-  /** Returns an empty node without neighbours. */
+  /** Allocates an empty node with no neighbors. */
   take(): number {
     let node = this.#free;
     if (node !== NONE) {
@@ -135,12 +135,12 @@ export class TreeNodes {
     this.#free = node;
   }
 
-  /** Returns the number of live keys in the node and below it. */
+  /** Returns the number of live keys in the node's subtree. */
   total(node: number): number {
     return this.sum(node, this.size(node));
   }
 
-  /** Returns the number of live keys in the first `slots` slots and below them. */
+  /** Returns the number of live keys under the first `slots` slots. */
   sum(node: number, slots: number): number {
     const words = this.words(node);
     const from = this.base(node) + COUNTS;
@@ -149,12 +149,12 @@ export class TreeNodes {
     return sum;
   }
 
-  /** Makes room for a new slot at position `slot`. The node must not be full. */
+  /** Opens a gap at position `slot`. The node must not be full. */
   open(node: number, slot: number): void {
     const words = this.words(node);
     const size = this.size(node);
     let column = this.base(node) + HIGH;
-    // The columns are moved with loops, because copyWithin() takes longer for so few words.
+    // A loop is faster than copyWithin() for so few words.
     for (let i = 0; i < this.#columns; i++, column += NODE_SLOTS) {
       for (let at = column + size; at > column + slot; at--) words[at] = words[at - 1]!;
     }
@@ -172,8 +172,8 @@ export class TreeNodes {
   }
 
   /**
-   * Moves all slots from `slot` on to the end of another node, which must have room for them. The
-   * caller then updates the shared bytes of both nodes.
+   * Moves the slots from `slot` onward to the end of another node, which must have space for them.
+   * The caller must then update the common prefix of both nodes.
    */
   move(from: number, slot: number, to: number): void {
     const slots = this.size(from) - slot;

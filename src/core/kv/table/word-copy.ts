@@ -1,17 +1,17 @@
 /**
- * Copies bytes into slabs and out of them. V8 copies shared memory byte by byte unless both places
- * are aligned, and keys and values seldom are. So they are moved as words.
+ * Copies bytes into and out of slabs, a word at a time. V8 copies shared memory byte by byte unless
+ * both source and destination are aligned, which keys and values rarely are.
  */
 
 const IS_LITTLE_ENDIAN = new Uint8Array(Uint32Array.of(1).buffer)[0] === 1;
-/** A call of set() costs as much as a loop over this many bytes. */
+/** A call to set() costs as much as a loop over this many bytes. */
 const SHORT_BYTES_MAX = 48;
-/** From this length on, two calls of set() through an aligned buffer are faster than a loop over words. */
+/** At this length and above, two set() calls through an aligned buffer beat a loop over words. */
 const LONG_BYTES_MIN = 1_024;
 const alignedWords = new Uint32Array(4_096);
 const alignedBytes = new Uint8Array(alignedWords.buffer);
 
-/** `words` and `bytes` are views of one slab. The last word may be filled up with any bytes. */
+/** `words` and `bytes` are views of the same slab. The last word may be padded with arbitrary bytes. */
 export function copyIntoSlab(from: Uint8Array, words: Uint32Array, bytes: Uint8Array, word: number): void {
   const { length } = from;
   if (length <= SHORT_BYTES_MAX) for (let i = 0; i < length; i++) bytes[word * 4 + i] = from[i]!;
@@ -30,7 +30,7 @@ function copyLongIntoSlab(from: Uint8Array, words: Uint32Array, word: number): v
   }
 }
 
-/** Copies exactly `length` bytes that begin at a word of a slab. */
+/** Copies exactly `length` bytes, starting at a word boundary in a slab. */
 export function copyFromSlab(words: Uint32Array, word: number, length: number, to: DataView, at: number): void {
   if (length >= LONG_BYTES_MIN && to.buffer instanceof ArrayBuffer) {
     copyLongFromSlab(words, word, new Uint8Array(to.buffer, to.byteOffset + at, length));

@@ -1,4 +1,4 @@
-/** Applies commands to a machine, as a member does with the entries of its log. */
+/** Applies commands to a state machine, as a member does with its log entries. */
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, callersOf } from "../../batch.ts";
 import { FEATURE_LEVEL } from "../../levels.ts";
 import { CommandBatch } from "../commands/command.ts";
@@ -9,7 +9,7 @@ import { createTable } from "../table/packed-table.ts";
 /** Adds commands to a batch. */
 export type Build = (batch: CommandBatch) => void;
 
-/** A batch as it is in the log. */
+/** A batch as stored in the log. */
 export interface PackedBatch {
   readonly record: Uint8Array;
   readonly count: number;
@@ -22,12 +22,12 @@ export function batchOf(build: Build): PackedBatch {
   return { record: batch.finish(), count };
 }
 
-/** Makes an empty machine. Its table is the real one, with a fixed seed. */
+/** Creates an empty state machine on the real table, with a fixed seed. */
 export function newMachine(options: Omit<KvMachineOptions, "table"> = {}): KvMachine {
   return new KvMachine({ ...options, table: createTable({ hashSeed: { low: 1, high: 2 } }) });
 }
 
-/** Returns the machine's next entry. */
+/** Returns the state machine's next entry. */
 export function entryOf(machine: KvMachine, what: Build | PackedBatch, clockMs: number = machine.clockMs): MachineEntry {
   const { record, count } = typeof what === "function" ? batchOf(what) : what;
   const commands = record.subarray(BATCH_PREFIX_BYTES);
@@ -35,12 +35,12 @@ export function entryOf(machine: KvMachine, what: Build | PackedBatch, clockMs: 
   return { index: machine.appliedIndex + 1, term: 1, clockMs, featureLevel: FEATURE_LEVEL, commands, count, callers };
 }
 
-/** Begins the next entry, and leaves the steps to the caller. */
+/** Begins the next entry and leaves stepping to the caller. */
 export function begin(machine: KvMachine, what: Build | PackedBatch, clockMs: number = machine.clockMs): void {
   machine.begin(entryOf(machine, what, clockMs), true);
 }
 
-/** Applies one entry, in slices of this many records, and returns the results of its commands. */
+/** Applies one entry, `slice` records at a time, and returns its commands' results. */
 export function apply(
   machine: KvMachine,
   what: Build | PackedBatch,

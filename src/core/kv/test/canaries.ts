@@ -1,7 +1,4 @@
-/**
- * Machines with one error each. The property that machine and model agree must reject every one of
- * them.
- */
+/** State machine mutants with one bug each. The model-agreement property must reject all of them. */
 import { hubOf } from "./hub-of.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import { SESSION_ANSWERED, SESSION_APPLY } from "../state/session-table.ts";
@@ -16,13 +13,13 @@ export interface Canary {
   readonly name: string;
   readonly spoil?: (machine: KvMachine) => void;
   readonly createTable?: () => Table;
-  /** The actions that reveal the error, if random actions would seldom do so. */
+  /** Actions that expose the bug, if random ones rarely would. */
   readonly actions?: readonly Action[];
 }
 
 /**
- * Thrown if a canary finds nothing to change. Otherwise it would count as rejected, although it
- * tested nothing. Tests let this error through.
+ * Thrown if a mutant finds nothing to patch. Tests let it propagate, because the mutant would
+ * otherwise count as rejected without testing anything.
  */
 export class NothingToSpoil extends Error {
   constructor(name: string) {
@@ -31,7 +28,7 @@ export class NothingToSpoil extends Error {
   }
 }
 
-/** A method of an object, which may be private. */
+/** A method, possibly private. */
 type Method = (...args: unknown[]) => unknown;
 
 function method(object: unknown, name: string): Method {
@@ -89,7 +86,7 @@ class ReadsTheNewest extends SimpleTable {
   }
 }
 
-/** Applies `spoil` to each transaction when it begins. */
+/** Applies `spoil` to each transaction as it begins. */
 function onTxn(machine: KvMachine, spoil: (run: object) => void): void {
   const begin = method(machine, "beginTxn");
   (machine as unknown as Record<string, unknown>)["beginTxn"] = (...args: unknown[]) => {
@@ -106,10 +103,7 @@ interface LatePlan {
   nested: LatePlan[];
 }
 
-/**
- * Makes nested transactions evaluate their comparisons when their turn comes, not before the
- * transaction.
- */
+/** Makes nested transactions evaluate their comparisons when they are reached, instead of up front. */
 function decideLate(run: object): void {
   replace(run, "enter", (original) => (frame) => {
     const { plan, nested } = frame as { readonly plan: LatePlan; readonly nested: number };
@@ -126,7 +120,7 @@ function decideLate(run: object): void {
   });
 }
 
-/** Applies `spoil` to the hub's present and future cohorts. */
+/** Applies `spoil` to the hub's current and future cohorts. */
 function onCohorts(machine: KvMachine, spoil: (cohort: object) => void): void {
   spoil(frontOf(machine));
   replace(hubOf(machine), "cohortAt", (original) => (...args) => {
@@ -147,10 +141,10 @@ const WATCHED_KEYS: readonly Action[] = [
   { do: "watch", ...ALL_KEYS, back: undefined },
   { do: "credit", watch: 0, bytes: 100_000 },
 ];
-/** Sends a watch the first part of a deletion, if each part is a single event. */
+/** Sends a watch the first part of a deletion, assuming one event per part. */
 const HALF_SENT: readonly Action[] = [applyOne({ op: "deleteRange", start: "", end: undefined }), { do: "pump", records: 2 }];
 
-/** Errors that show only when revisions are sent in parts. */
+/** Bugs that appear only when revisions are sent in parts. */
 export const PART_CANARIES: readonly Canary[] = [
   {
     name: "a watcher that falls behind between two parts loses an event",
@@ -191,14 +185,13 @@ export const PART_CANARIES: readonly Canary[] = [
     actions: [...WATCHED_KEYS, { do: "progress", watch: 0 }, ...HALF_SENT],
   },
   {
-    name: "a watcher that returns to a cohort between two parts loses its place in the revision",
+    name: "a watcher that rejoins a cohort between two parts loses its offset in the revision",
     spoil: (machine) =>
       onCohorts(machine, (cohort) =>
         replace(cohort, "join", (original) => (watcher) => {
           const joining = watcher as Leaving;
           const { boundary } = cohort as { readonly boundary: number };
-          // The watcher's place in the revision is lost if the cohort is at the same revision or
-          // before it.
+          // The watcher loses its offset if the cohort is at or before the same revision.
           if (joining.next >= boundary) joining.skip = 0;
           original(watcher);
         }),
@@ -209,14 +202,14 @@ export const PART_CANARIES: readonly Canary[] = [
       { do: "credit", watch: 0, bytes: 1 },
       ...HALF_SENT,
       { do: "pump", records: 10 },
-      // The other watcher is some revisions behind, and they read on together.
+      // The other watcher is a few revisions behind, and the two continue together.
       { do: "watch", ...ALL_KEYS, back: 4 },
       { do: "credit", watch: 1, bytes: 100_000 },
       { do: "credit", watch: 0, bytes: 100_000 },
     ],
   },
   {
-    name: "a watcher that is reset in the middle of a revision is taken to be in the middle of the next",
+    name: "a watcher that is reset mid-revision is treated as being in the middle of the next one",
     spoil: (machine) => {
       replace(field(hubOf(machine), "resets"), "begin", (original) => (watcher, reason) => {
         const { skip } = watcher as Leaving;
@@ -233,7 +226,7 @@ export const PART_CANARIES: readonly Canary[] = [
       { do: "snapshot" },
       { do: "readSnapshot", bytes: 5_000 },
       { do: "readSnapshot", bytes: 5_000 },
-      // The history that the watcher needs is gone.
+      // The history that the watcher needs has been compacted.
       {
         do: "install",
         commands: [...["a", "b", "c"].map((key) => ({ op: "put", key, value: "2" }) as const), { op: "compact", revision: 8 }],
@@ -270,13 +263,13 @@ export const PART_CANARIES: readonly Canary[] = [
 
 export const CANARIES: readonly Canary[] = [
   { name: "compaction frees one revision too many", createTable: () => new LosesAnEvent() },
-  { name: "a read of the past sees the present", createTable: () => new ReadsTheNewest() },
+  { name: "a historical read sees the current state", createTable: () => new ReadsTheNewest() },
   {
-    name: "an overwrite does not clear the time to live",
+    name: "an overwrite does not clear the TTL",
     spoil: (machine) => replace(field(machine, "data"), "leave", () => () => undefined),
   },
   {
-    name: "a deletion that finds no key adds a revision",
+    name: "deleting a missing key adds a revision",
     spoil: (machine) =>
       replace(machine, "deleteKey", (original) => () => {
         const before = machine.revision;
@@ -285,7 +278,7 @@ export const CANARIES: readonly Canary[] = [
       }),
   },
   {
-    name: "a lease ends a millisecond late",
+    name: "a lease expires a millisecond late",
     spoil: (machine) =>
       replace(field(field(machine, "data"), "leases"), "due", (original) => (clockMs) => original((clockMs as number) - 1)),
   },
@@ -304,7 +297,7 @@ export const CANARIES: readonly Canary[] = [
       replace(field(field(machine, "data"), "ledger"), "trim", (original) => (through) => original((through as number) - 1)),
   },
   {
-    name: "a pin does not hold history back",
+    name: "a pin does not retain history",
     spoil: (machine) => {
       Object.defineProperty(field(machine, "pins"), "lowestRevision", { value: Number.POSITIVE_INFINITY });
     },
@@ -332,7 +325,7 @@ export const CANARIES: readonly Canary[] = [
     },
   },
   {
-    name: "progress names a revision whose events were not read yet",
+    name: "progress reports a revision whose events have not been read yet",
     spoil: (machine) => replace(frontOf(machine), "nextOf", () => () => machine.revision + 1),
   },
   {
@@ -381,7 +374,7 @@ export const CANARIES: readonly Canary[] = [
     spoil: (machine) => replace(hubOf(machine), "credit", (original) => (id, bytes) => original(id, 2 * (bytes as number))),
   },
   {
-    name: "a snapshot forgets how long leases have left",
+    name: "a snapshot loses the remaining TTL of leases",
     spoil: (machine) =>
       replace(field(field(machine, "data"), "leases"), "copyColumns", (original) => () => {
         const columns = original() as { dueMs: Float64Array; ttlMs: Float64Array };
@@ -389,7 +382,7 @@ export const CANARIES: readonly Canary[] = [
       }),
   },
   {
-    name: "a renewal revives a lease that has expired",
+    name: "a renewal revives an expired lease",
     spoil: (machine) => {
       const leases = field<{ has(id: string): boolean; add(lease: object): void }>(field(machine, "data"), "leases");
       replace(leases, "renew", (original) => (id, clockMs) => {
@@ -429,7 +422,7 @@ export const CANARIES: readonly Canary[] = [
       }),
   },
   {
-    name: "the keys of an ended lease are deleted in no order",
+    name: "an ended lease's keys are deleted out of order",
     spoil: (machine) =>
       replace(field(machine, "leaseChanges"), "beginEnding", (original) => (id, cause) => {
         original(id, cause);
@@ -447,7 +440,7 @@ export const CANARIES: readonly Canary[] = [
         const { phase } = run as { readonly phase: string };
         const left = original(run, budget);
         const { frames, isDone } = run as { readonly frames: { at: number }[]; readonly isDone: boolean };
-        // Each transaction goes back only once. Otherwise one with short slices would never end.
+        // Rewind each transaction only once, or one with short slices would never finish.
         if (phase === "run" && !isDone && frames.length === 1 && !("hasRepeated" in frames[0]!))
           Object.assign(frames[0]!, { at: Math.max(0, frames[0]!.at - 1), hasRepeated: true });
         return left;
@@ -458,7 +451,7 @@ export const CANARIES: readonly Canary[] = [
     spoil: (machine) => onTxn(machine, (run) => decideLate(run)),
   },
   {
-    name: "each operation of a branch is checked only when its turn comes",
+    name: "each operation of a branch is validated only when it is reached",
     spoil: (machine) =>
       onTxn(machine, (run) => {
         const check = method(run, "check");
@@ -470,7 +463,7 @@ export const CANARIES: readonly Canary[] = [
       }),
   },
   {
-    name: "a refused transaction adds a revision",
+    name: "a rejected transaction adds a revision",
     spoil: (machine) =>
       replace(machine, "runTxn", (original) => (run, budget) => {
         const left = original(run, budget);
@@ -504,7 +497,7 @@ export const CANARIES: readonly Canary[] = [
       }),
   },
   {
-    name: "a compaction also removes the revision that it names",
+    name: "a compaction also removes its target revision",
     spoil: (machine) =>
       replace(
         field(field(machine, "data"), "ledger"),
@@ -513,14 +506,14 @@ export const CANARIES: readonly Canary[] = [
       ),
   },
   {
-    name: "a snapshot forgets that the limits of history were changed",
+    name: "a snapshot loses changes to the history limits",
     spoil: (machine) => {
       const { history } = machine;
       Object.defineProperty(machine, "history", { get: () => history });
     },
   },
   {
-    name: "a lease ends in the middle of the transaction that takes its last key",
+    name: "a lease ends in the middle of the transaction that removes its last key",
     spoil: (machine) => onTxn(machine, (run) => replace(run, "keepLease", () => () => undefined)),
     actions: [
       applyOne({ op: "put", key: "a", value: "1", ttlMs: 40 }),
@@ -530,7 +523,7 @@ export const CANARIES: readonly Canary[] = [
           compare: [],
           success: [
             { op: "put", key: "a", value: "2" },
-            // This is the lease of the first command in the first entry.
+            // The lease of the first command in the first entry.
             { op: "put", key: "b", value: "1", lease: "0000000000010000" },
           ],
           failure: [],
@@ -539,7 +532,7 @@ export const CANARIES: readonly Canary[] = [
     ],
   },
   {
-    name: "a snapshot forgets the answers that sessions have received",
+    name: "a snapshot loses the sessions' cached responses",
     spoil: (machine) =>
       replace(sessionsOf(machine), "copy", (original) => () => {
         const { sessions } = original() as { readonly sessions: readonly { readonly acked: number }[] };
@@ -547,7 +540,7 @@ export const CANARIES: readonly Canary[] = [
       }),
   },
   {
-    name: "a command that a session repeats is applied twice",
+    name: "a retried session command is applied twice",
     spoil: (machine) =>
       replace(sessionsOf(machine), "begin", (original) => (command, clockMs) => {
         const verdict = original(command, clockMs);
@@ -555,7 +548,7 @@ export const CANARIES: readonly Canary[] = [
       }),
   },
   {
-    name: "a session's window is one too long",
+    name: "a session's window is one too large",
     spoil: (machine) =>
       replace(sessionsOf(machine), "add", (original) => (session) => {
         const { window } = session as { readonly window: number };
@@ -563,12 +556,12 @@ export const CANARIES: readonly Canary[] = [
       }),
   },
   {
-    name: "a late copy of an acknowledged command is applied",
+    name: "a late duplicate of an acknowledged command is applied",
     spoil: (machine) =>
       replace(sessionsOf(machine), "acknowledge", (original) => (session, acked) => original(session, (acked as number) - 1)),
   },
   {
-    name: "a session ends a millisecond late",
+    name: "a session expires a millisecond late",
     spoil: (machine) => replace(sessionsOf(machine), "expire", (original) => (clockMs) => original((clockMs as number) - 1)),
   },
   {
@@ -588,7 +581,7 @@ export const CANARIES: readonly Canary[] = [
       }),
   },
   {
-    name: "a sorted range is cut before it is sorted",
+    name: "a sorted range is truncated before it is sorted",
     spoil: (machine) =>
       replace(machine, "range", (original) => (request, options) => {
         const reading = original(request, options);
@@ -601,8 +594,8 @@ export const CANARIES: readonly Canary[] = [
 ];
 
 /**
- * Lets watchers join in the middle of a revision. Random actions reveal this too seldom, so the
- * hub's own tests must reject it.
+ * Lets watchers join mid-revision. Random actions rarely expose this, so the hub's own tests must
+ * detect it.
  */
 export function joinInTheMiddle(machine: KvMachine): void {
   moveBoundary(machine, ({ underWay, nextRevision }) => (underWay > 0 ? underWay : nextRevision));

@@ -1,6 +1,6 @@
 /**
- * The hub of watches for a test's machine. As in a node, one hub continues when a snapshot brings
- * another machine.
+ * The watch hub of each test state machine. As in a node, the hub survives when a snapshot replaces
+ * the state machine.
  */
 import type { KvMachine } from "../machine/machine.ts";
 import { WatchHub } from "../watches/hub.ts";
@@ -19,7 +19,7 @@ export function rebaseHub(from: KvMachine, to: KvMachine): void {
   hubs.set(to, hub);
 }
 
-/** Gives a test's machine a hub that was made elsewhere. */
+/** Associates an existing hub with a test state machine. */
 export function giveHub(machine: KvMachine, hub: WatchHub): void {
   hubs.set(machine, hub);
 }

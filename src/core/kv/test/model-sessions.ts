@@ -1,5 +1,5 @@
 /**
- * The sessions of the model. Each keeps every answer with its number until it is acknowledged or
+ * The model's sessions. Each keeps every response by sequence number until it is acknowledged or
  * the session ends.
  */
 import type { ModelCommand, ModelResult } from "./model.ts";
@@ -14,12 +14,12 @@ interface ModelSession {
 
 export type SessionCommand =
   | { readonly op: "openSession"; readonly window: number; readonly lifeMs: number }
-  /** `nth` is a position among all sessions that were ever opened. */
+  /** `nth` indexes all sessions ever opened. */
   | { readonly op: "closeSession"; readonly nth: number };
 
 /**
- * The session of an entry's commands, the number of the first of them, and the number up to which
- * the client needs no answers.
+ * The session of an entry's commands, the first command's sequence number, and the sequence number
+ * up to which the client has acknowledged responses.
  */
 export interface EntrySession {
   readonly nth: number;
@@ -29,13 +29,13 @@ export interface EntrySession {
 
 export type PlainCommand = Exclude<ModelCommand, SessionCommand>;
 
-/** Returns the session that a command means, among those that were opened before its batch. */
+/** Returns the session that a command refers to, among those opened before its batch. */
 export function sessionId(opened: readonly string[], nth: number): string {
   return opened[nth % Math.max(1, opened.length)] ?? "0000000000000001";
 }
 
 export class ModelSessions {
-  /** The ids of all sessions that were ever opened. */
+  /** The IDs of all sessions ever opened. */
   readonly opened: string[] = [];
   readonly #sessions: Map<string, ModelSession> = new Map();
 
@@ -52,10 +52,7 @@ export class ModelSessions {
     return this.#sessions.delete(id);
   }
 
-  /**
-   * Applies a command once. `run` applies it. The result is a text if the command must not be
-   * applied.
-   */
+  /** Applies a command at most once by calling `run`. Returns a string if the command must not be applied. */
   once(
     id: string,
     { sequence, acked }: { readonly sequence: number; readonly acked: number },

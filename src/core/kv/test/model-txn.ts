@@ -1,7 +1,7 @@
 /**
- * A second, simple implementation of transactions. It finds the path by recursion and duplicate
- * keys by trying every path. Each operation works on a copy of the whole state. Keys and values
- * are strings of characters below 256.
+ * A reference implementation of transactions. It finds the path recursively, detects duplicate keys
+ * by trying every path, and runs each operation on a copy of the whole state. Keys and values are
+ * Latin-1 strings.
  */
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { CompareResult, CompareTarget } from "../commands/txn-command.ts";
@@ -29,7 +29,7 @@ export interface ModelRangeOptions {
   readonly sortBy: RangeRequest["sortBy"];
   readonly keysOnly: boolean;
   readonly countOnly: boolean;
-  /** These bounds are inclusive. undefined means no bound. */
+  /** Inclusive bounds. undefined means unbounded. */
   readonly minModRevision?: number | undefined;
   readonly maxModRevision?: number | undefined;
   readonly minCreateRevision?: number | undefined;
@@ -66,7 +66,7 @@ export interface ModelTxn {
   readonly failure: readonly ModelOp[];
 }
 
-/** The answer of one operation. The answers of a nested transaction follow behind its own. */
+/** One operation's response. A nested transaction's own response precedes those of its operations. */
 export interface ModelAnswer {
   readonly kind: string;
   readonly revision: number;
@@ -84,7 +84,7 @@ export interface ModelTxnResult {
 
 type Change = { key: string; put: { value: string; lease: string | undefined } | undefined; cause: string | undefined };
 
-/** Tells whether some path through the transaction writes a key twice. */
+/** Returns whether any path through the transaction writes a key twice. */
 export function writesTwice(txn: ModelTxn): boolean {
   return pathsOf(txn).some((writes) => {
     const puts = writes.filter((write) => write.op === "put");
@@ -112,7 +112,7 @@ function covers({ start, end }: ModelWhere, key: string): boolean {
   return end === null ? key === start : key >= start && (end === undefined || key < end);
 }
 
-/** Returns the result of a range over these key-values. */
+/** Evaluates a range over the given key-values. */
 export function rangeOf(
   all: readonly ModelKv[],
   options: ModelRangeOptions,
@@ -184,7 +184,7 @@ function opsOf(path: Path): ModelOp[] {
   return path.steps.flatMap(({ op, nested }) => (nested === undefined ? [op] : opsOf(nested)));
 }
 
-/** Returns the put that an increment amounts to, or the reason why it is refused. */
+/** Returns the put equivalent to an increment, or the reason for rejecting it. */
 function putOf(
   op: ModelOp & { readonly op: "put" | "increment" },
   state: ReadonlyMap<string, ModelKv>,
@@ -198,13 +198,13 @@ function putOf(
   return { op: "put", key: op.key, value: String(sum), keep: "lease" };
 }
 
-/** Runs the transaction or refuses it. */
+/** Runs or rejects the transaction. */
 export function runTxn(model: Model, txn: ModelTxn, leaseId: string): ModelTxnResult {
   const refused = (refusal: string, max = 0): ModelTxnResult => ({ refusal, max, succeeded: false, answers: [] });
   if (writesTwice(txn)) return refused("duplicateKey");
   const { revision, state } = model;
   const path = pathOf(txn, state);
-  // Errors of puts are reported first, whatever the order of the operations.
+  // Put errors are reported first, regardless of operation order.
   const ownLeases: string[] = [];
   for (const given of opsOf(path)) {
     if (given.op !== "put" && given.op !== "increment") continue;

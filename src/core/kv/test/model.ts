@@ -1,7 +1,7 @@
 /**
- * A second, simple implementation of all of the data. Every revision is a full copy, and every
- * answer is found by looking at everything. Machine, ranges, watches and snapshots must agree with
- * it. Keys and values are strings of characters below 256.
+ * A reference model of the whole store: every revision is a full copy, and every query is a full
+ * scan. The state machine, ranges, watches and snapshots must match it. Keys and values are Latin-1
+ * strings.
  */
 import type { KeyInterval } from "../../bytes.ts";
 import { ModelSessions, sessionId, type EntrySession, type SessionCommand } from "./model-sessions.ts";
@@ -56,7 +56,7 @@ export interface ModelLease {
   readonly id: string;
   readonly ttlMs: number;
   readonly dueMs: number;
-  /** It is true if the lease ends with its last key. */
+  /** Whether the lease ends with its last key. */
   readonly ofPut: boolean;
 }
 
@@ -66,11 +66,11 @@ export interface ModelResult {
   readonly succeeded: boolean;
   readonly deleted: number;
   readonly prevKvs: readonly ModelKv[];
-  /** For an increment: the new number. */
+  /** For an increment: the new value. */
   readonly counter: number;
-  /** For a renewal: the times to live, 0 for a lease that does not exist. */
+  /** For a renewal: the TTLs, with 0 for a missing lease. */
   readonly renewed: readonly number[];
-  /** For a transaction: the answers of its operations. */
+  /** For a transaction: the responses of its operations. */
   readonly answers: readonly ModelAnswer[];
 }
 

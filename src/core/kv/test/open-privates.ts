@@ -1,23 +1,21 @@
 /**
- * Loads the key-value code with its private members made public. A canary replaces a method by a
- * wrong one. JavaScript forbids that for `#step()` and allows it for `step()`. So this file
- * bundles a copy of the sources in which the `#` is removed.
+ * Loads the key-value code with its private members made public. A mutant replaces a method with a
+ * faulty one, which JavaScript allows for `step()` but not for `#step()`, so this bundles a copy of
+ * the sources with the `#` removed.
  */
 import { readFile, rm } from "node:fs/promises";
 import path from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
 
-/**
- * This path is right both from dist/core/kv/test, where the file runs, and from src/core/kv/test.
- */
+/** Resolves correctly both from dist/core/kv/test, where this file runs, and from src/core/kv/test. */
 const SOURCES: string = path.resolve(path.dirname(fileURLToPath(import.meta.url)), "../../../../src/core/kv");
 
-/** These files have public members with the same names, and no canary changes them. */
+/** These files have public members with clashing names, and no mutant patches them. */
 const LEFT_AS_IT_IS = /\/table\/(?:key-index|packed-table|shared-control)\.ts$/;
 
 export async function openPrivates(): Promise<typeof import("./opened.ts")> {
-  // The bundle is written beside this file, so that it finds the packages of the project.
+  // Write the bundle next to this file so that it can resolve the project's packages.
   const outfile = path.join(path.dirname(fileURLToPath(import.meta.url)), `opened-${process.pid}.mjs`);
   try {
     await build({

@@ -1,6 +1,6 @@
 /**
- * Everything that canaries need with public members. Tests load this file through open-privates.ts
- * and never import it.
+ * Everything that mutants need with public members. Load this file through open-privates.ts, never
+ * by importing it.
  */
 export { ResultWriter } from "../results/result.ts";
 export { KvMachine } from "../machine/machine.ts";

@@ -1,7 +1,4 @@
-/**
- * The thread of the reader. It asks for random keys until it has enough answers, and checks each
- * of them against the history.
- */
+/** The reader thread. It reads random keys until it has enough results, checking each against the history. */
 import assert from "node:assert/strict";
 import { parentPort, receiveMessageOnPort, workerData, type MessagePort } from "node:worker_threads";
 import { SharedTableReader, type SharedHit, type SharedTableGrowth, type SharedTableHandle } from "../table/shared-reader.ts";
@@ -11,7 +8,7 @@ export interface ReaderInput {
   readonly handle: SharedTableHandle;
   readonly growths: MessagePort;
   readonly answers: number;
-  /** Word 0 becomes 1 when the reader has finished. */
+  /** Word 0 is set to 1 when the reader finishes. */
   readonly stop: SharedArrayBuffer;
 }
 

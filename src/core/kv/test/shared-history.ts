@@ -1,8 +1,8 @@
 /**
- * A history that the writer and the reader of a shared table both know without exchanging
- * messages. Revision r changes key r % HISTORY_KEYS. Every fifth change of a key is a deletion.
- * The length and the bytes of a value follow from r. So the reader can check any answer against
- * the revisions that were published before and after its question.
+ * A deterministic history that the writer and reader of a shared table both know without
+ * communicating. Revision r changes key r % HISTORY_KEYS, every fifth change to a key is a
+ * deletion, and a value's length and bytes derive from r. The reader can therefore check any result
+ * against the revisions published before and after its read.
  */
 
 export const HISTORY_KEYS = 37;
@@ -12,7 +12,7 @@ export function historyKey(i: number): Uint8Array {
   return Uint8Array.from(`shared/${i}`, (character) => character.charCodeAt(0));
 }
 
-/** Tells whether this revision deletes its key. The first HISTORY_KEYS revisions are puts. */
+/** Returns whether the revision deletes its key. The first HISTORY_KEYS revisions are puts. */
 export function isDeletion(revision: number): boolean {
   return Math.floor(revision / HISTORY_KEYS) % LIFE === LIFE - 1;
 }
@@ -25,17 +25,12 @@ export function versionOf(revision: number): number {
   return (Math.floor(revision / HISTORY_KEYS) % LIFE) + 1;
 }
 
-/**
- * Returns the length of the value. A few values are large enough to have a buffer of their own.
- */
+/** Returns the value's length. A few values are large enough to need a dedicated buffer. */
 export function valueBytesOf(revision: number): number {
   return revision % 4999 === 0 ? 300_000 : revision % 600;
 }
 
-/**
- * Returns the newest revision of the key that is not above `published`. The result is 0 or less if
- * there is none.
- */
+/** Returns the key's latest revision at or below `published`, or a number of 0 or less if there is none. */
 export function newestOf(key: number, published: number): number {
   return published - ((((published - key) % HISTORY_KEYS) + HISTORY_KEYS) % HISTORY_KEYS);
 }

@@ -1,14 +1,13 @@
 /**
- * A simple table: a Map of arrays and a sorted list of keys, which finds every answer by looking
- * at everything. It is the model that the packed table must agree with, and the table for tests of
- * code above it. It is slow and cannot be shared between threads, and it is not part of the
- * package.
+ * A reference table, built from a Map of arrays and a sorted key list, that serves every query with
+ * a full scan. It is the model for the packed table and the table used in tests of higher layers.
+ * It is slow, cannot be shared between threads, and is not shipped.
  */
 import { assert } from "../../assert.ts";
 import type { DeletionCause, RecordRef, Table, TableCursor } from "../table/table.ts";
 import type { KeyInterval } from "../../bytes.ts";
 
-/** These values equal RECORD_OVERHEAD_BYTES and EVENT_BYTES of the packed table. */
+/** Equal to the packed table's RECORD_OVERHEAD_BYTES and EVENT_BYTES. */
 const RECORD_BYTES = 64;
 const EVENT_BYTES = 16;
 
@@ -24,8 +23,8 @@ interface SimpleRecord {
 }
 
 /**
- * Compares two keys. The result is negative if `left` sorts first. Bytes are compared unsigned,
- * and a prefix sorts before the longer key.
+ * Returns a negative number if `left` sorts first. Bytes compare as unsigned, and a prefix sorts
+ * before the longer key.
  */
 export function compareKeys(left: Uint8Array, right: Uint8Array): number {
   const shared = Math.min(left.length, right.length);
@@ -39,13 +38,11 @@ export function createSimpleTable(): Table {
   return new SimpleTable();
 }
 
-/**
- * The members are protected and not private, so that a canary can be a subclass with one error.
- */
+/** Members are protected rather than private so that mutants can be subclasses. */
 export class SimpleTable implements Table {
   protected nextRef = 1;
   protected readonly records: Map<RecordRef, SimpleRecord> = new Map();
-  /** The records of each key, oldest first. The keys are strings in latin1. */
+  /** Each key's records, oldest first, keyed by Latin-1 string. */
   protected readonly chains: Map<string, SimpleRecord[]> = new Map();
   /** All keys that have a record, in order. */
   protected sorted: Uint8Array[] = [];

@@ -1,6 +1,6 @@
 /**
- * Transactions as random actions: makes them, applies them to a machine, and reads the results
- * back in the form of the model.
+ * Generates random transactions, applies them to a state machine, and converts the results to the
+ * model's form.
  */
 import fc from "fast-check";
 import { ByteWriter } from "../../bytes.ts";
@@ -13,7 +13,7 @@ import type { ResultReader } from "../results/result.ts";
 import type { ModelAnswer, ModelCompare, ModelIncrement, ModelOp, ModelTxn, ModelWhere } from "./model-txn.ts";
 import { bytesOf, intervalOf, type ModelKv } from "./model.ts";
 
-/** Returns the same transaction in the machine's form. */
+/** Converts a model transaction to the state machine's form. */
 export function realTxn(txn: ModelTxn): TxnCommand {
   const where = ({ start, end }: ModelWhere): TxnCommand["compare"][number]["where"] =>
     end === null ? bytesOf(start) : intervalOf(start, end);
@@ -59,10 +59,7 @@ export function realTxn(txn: ModelTxn): TxnCommand {
   }
 }
 
-/**
- * Adds a transaction to a batch, even one that the builder refuses. So the test sees how members
- * handle it.
- */
+/** Adds a transaction to a batch even if the builder rejects it, to test how members handle it. */
 export function appendTxn(batch: CommandBatch, txn: ModelTxn): void {
   const real = realTxn(txn);
   try {
@@ -77,7 +74,7 @@ export function appendTxn(batch: CommandBatch, txn: ModelTxn): void {
 
 const KINDS = ["", "put", "delete", "get", "range", "txn", "increment"];
 
-/** Returns the answers of a result in the model's form. */
+/** Converts a result's responses to the model's form. */
 export function answersOf(results: ResultReader, plain: (kv: UnpackedKv) => ModelKv): ModelAnswer[] {
   const reader = results.answers();
   const answers: ModelAnswer[] = [];
@@ -107,10 +104,7 @@ const where: fc.Arbitrary<ModelWhere> = fc.oneof(
   bounds,
 );
 const value: fc.Arbitrary<string> = fc.constantFrom("", "1", "2", "value", "x".repeat(90));
-/**
- * The leases made by the first commands of early entries, leases that are granted, and one that
- * never exists.
- */
+/** Leases created by the first commands of early entries, granted leases, and one that never exists. */
 const lease: fc.Arbitrary<string> = fc.oneof(
   fc.integer({ min: 1, max: 8 }).map((index) => (index * 65_536).toString(16).padStart(16, "0")),
   fc.constantFrom("00000000000000a1", "00000000000000a2", "8000000000000000"),

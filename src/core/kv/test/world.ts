@@ -1,7 +1,4 @@
-/**
- * A machine and the model side by side. Random actions are applied to both, and all answers must
- * agree. Otherwise it throws.
- */
+/** Applies random actions to a state machine and the model side by side, and throws if any result differs. */
 import { hubOf, rebaseHub } from "./hub-of.ts";
 import { readSnapshot, stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
@@ -30,10 +27,10 @@ import { answersOf, appendTxn, increment, readOnlyTxn, realTxn, txn } from "./tx
 
 export interface WorldOptions {
   readonly createTable: () => Table;
-  /** Changes a machine, for canaries. */
+  /** Patches a state machine to create a mutant. */
   readonly spoil?: (machine: KvMachine) => void;
   readonly history: { readonly revisionsMax: number; readonly bytesMax: number };
-  /** The bounds above which watches receive a revision in parts. */
+  /** The limits above which watches receive a revision in parts. */
   readonly parts?: PartBounds;
 }
 
@@ -91,13 +88,13 @@ interface Watching {
   readonly request: WatchRequest;
   readonly start: string;
   readonly end: string | undefined;
-  /** The watch has received everything up to this revision. */
+  /** The revision up to which the watch has received everything. */
   received: number;
   progressWanted: boolean;
   reset: { readonly revision: number; readonly kvs: ModelKv[] } | undefined;
-  /** The events received so far of a revision that continues. */
+  /** The events received so far of an incomplete revision. */
   part: { readonly revision: number; readonly events: readonly ModelEvent[] } | undefined;
-  /** The credit that the watch was given, minus what it has received. */
+  /** Credit granted to the watch, minus the bytes that it has received. */
   creditBytes: number;
   initialWanted: boolean;
   ended: boolean;
@@ -111,7 +108,7 @@ interface Taking {
 }
 
 const NO_WORK = 1_000_000;
-/** Longer than any event that the actions make. */
+/** Larger than any event that the actions generate. */
 const EVENT_BYTES_MAX = 400;
 
 export class World {
@@ -128,7 +125,7 @@ export class World {
     this.#options = options;
     this.model = new Model(options.history);
     this.machine = this.#spoiled(new KvMachine({ table: options.createTable(), history: options.history }));
-    // The hub stays when another machine takes the place of this one.
+    // The hub survives when this state machine is replaced.
     Object.assign(hubOf(this.machine).partBounds, options.parts);
   }
 
@@ -285,7 +282,7 @@ export class World {
     return entry;
   }
 
-  /** Checks all present key-values, with point reads and with a range. */
+  /** Checks all current key-values with point reads and a range. */
   #checkAll(revision: number): void {
     const batch = new ReadBatch();
     const keys = ["a", "b", "ab", "c\0", "abc", "zz"];
@@ -344,8 +341,7 @@ export class World {
       assert.deepEqual(answer, { refused: "compacted", revision: expectation.compact + 1 });
       assert(at <= expectation.compact);
     } else {
-      // A compacted revision may still be readable here, if a pin holds it. The answer must be
-      // right then.
+      // A pin may keep a compacted revision readable, in which case the result must be correct.
       const all = model.within(start, end, at);
       const matching =
         filter === undefined
@@ -453,7 +449,7 @@ export class World {
   #pump(records: number): void {
     const outputs = hubOf(this.machine).pump(records);
     for (const output of outputs) this.#onOutput(output);
-    // The outputs go to another thread, which takes their buffers away.
+    // Detach the buffers, as transferring the outputs to another thread would.
     const buffers = new Set(outputs.map(({ bytes }) => bytes.buffer));
     for (const buffer of buffers) if (buffer.byteLength > 0) structuredClone(undefined, { transfer: [buffer] });
   }
@@ -525,8 +521,8 @@ export class World {
   }
 
   /**
-   * Checks the events of a revision or of a part of it. The revision must be sent as a whole if
-   * the bounds allow, and no event may be missing or repeated.
+   * Checks the events of a revision or part of one. The revision must be sent whole if the limits
+   * allow, with no missing or duplicate events.
    */
   #onEvents(watching: Watching, output: WatchOutput): void {
     const { revision, count, bytes, more } = output;
@@ -578,13 +574,13 @@ export class World {
     return machine;
   }
 
-  /** Installs a state that is ahead of the machine's own, as on a member that lags behind. */
+  /** Installs a state that is ahead of the state machine's own, as on a lagging member. */
   #install(commands: readonly ModelCommand[]): void {
     if (this.#taken === undefined) return;
     const old = this.machine;
     const machine = this.#restore(this.#taken);
     this.machine = machine;
-    // The hub stays with the old machine until rebaseHub() is called.
+    // The hub stays attached to the old state machine until rebaseHub().
     this.#applyQuietly(commands);
     rebaseHub(old, machine);
     this.#taking?.reading.cancel();
@@ -599,7 +595,7 @@ export class World {
     while (!this.machine.step(5));
   }
 
-  /** Lets all watches read to the end. */
+  /** Drains all watches. */
   #settle(): void {
     for (let i = 0; i < 10_000; i++) {
       for (const id of this.#watches.keys()) this.#credit(id, 1_000_000);
@@ -729,19 +725,13 @@ const interval: fc.Arbitrary<{ start: string; end: string | undefined }> = fc.on
 );
 const value: fc.Arbitrary<string> = fc.oneof(fc.constantFrom("", "1", "2", "value"), fc.constant("x".repeat(90)));
 const ttlMs: fc.Arbitrary<number> = fc.integer({ min: 1, max: 40 });
-/**
- * Some ids that clients choose, and those of the first commands in early entries, which clients
- * may choose too.
- */
+/** Client-chosen IDs, including ones that collide with those of the first commands in early entries. */
 const lease: fc.Arbitrary<string> = fc.oneof(
   { weight: 3, arbitrary: fc.constantFrom("0000000000000007", "8000000000000000", "7fffffffffffffff") },
   { weight: 2, arbitrary: fc.integer({ min: 1, max: 12 }).map((index) => (index * 65_536).toString(16).padStart(16, "0")) },
 );
 
-/**
- * A transaction that deletes the keys of leases that puts have made, and then uses one of these
- * leases.
- */
+/** A transaction that deletes the keys of put-created leases, then uses one of those leases. */
 const takingOver: fc.Arbitrary<ModelTxn> = fc.tuple(lease, value).map(([one, written]) => ({
   compare: [],
   success: [

@@ -1,17 +1,17 @@
 /**
- * A group of watchers that read history together, at one position.
+ * A cohort: a group of watchers that read history together from a shared position.
  *
- * An index of intervals finds the watchers that want an event, so the cost of an event depends on
- * them and not on the number of all watchers. The cohort only notes which events each of them
- * wants, and packs them when it sends them. A watcher that has no credit then leaves the cohort, so
- * it delays nobody.
+ * An interval index finds the watchers that match an event, so an event's cost depends on the
+ * number of matches rather than on the total number of watchers. The cohort only records which
+ * events each watcher matches, and encodes them at delivery. A watcher that has no credit at that
+ * point leaves the cohort, so it never delays the others.
  *
- * All events of one revision are in one output, in the order of the operations, up to a bound. A
- * larger revision is sent in parts, each as soon as it is full. So a revision of a million events
- * needs no more memory than one of ten thousand. A watcher that leaves between two parts remembers
- * how many events of the revision it has passed, and continues behind them.
+ * All events of one revision are delivered in one output, in operation order, up to a limit. A
+ * larger revision is split into parts, each sent as soon as it is full, so a revision with a
+ * million events needs no more memory than one with ten thousand. A watcher that leaves between
+ * parts records how many of the revision's events it has passed, and resumes after them.
  *
- * The hub (watches/hub.ts) decides which watcher is in which cohort, and when a cohort advances.
+ * The hub (watches/hub.ts) assigns watchers to cohorts and decides when each cohort advances.
  */
 import { assert } from "../../assert.ts";
 import { ByteWriter } from "../../bytes.ts";
@@ -24,12 +24,12 @@ import type { Watcher, WatchOutput } from "./watcher.ts";
 /** A revision with more events than this is sent in parts. */
 export const REVISION_PART_EVENTS = 8_192;
 
-/** The bounds of a part. A part ends with the event that fills it. */
+/** Size limits for a part. A part ends with the event that fills it. */
 export interface PartBounds {
   events: number;
   bytes: number;
   /**
-   * The bound on all parts that the watchers of a cohort have at the same time. Above it, a part is
+   * Limit on the total size of the parts that a cohort's watchers hold at once. Above it, a part is
    * full at `bytesMin`.
    */
   copiesBytes: number;
@@ -39,57 +39,54 @@ export interface PartBounds {
 export const PART_BOUNDS: PartBounds = { events: REVISION_PART_EVENTS, bytes: 2 << 20, copiesBytes: 32 << 20, bytesMin: 4_096 };
 
 /**
- * Some events of the revision under way: the one at `position`, and those of `before`. All members
- * that want just these events have the same part, so it is packed once.
+ * A subset of the current revision's events: the one at `position` plus those in `before`. Cohort
+ * members that match exactly these events share the part, so it is encoded once.
  */
 export interface RevisionPart {
   readonly before: RevisionPart | undefined;
   readonly position: number;
   readonly count: number;
   readonly packedBytes: number;
-  /** This part with one more event, if a member wanted it. */
+  /** This part extended by one event, if some member matched it. */
   longer: RevisionPart | undefined;
   members: number;
   packed: Uint8Array<ArrayBuffer> | undefined;
 }
 
-/** The functions of the hub that its cohorts use. */
+/** The hub's callbacks for its cohorts. */
 export interface CohortOutlet {
-  /** Tells whether something may be sent to this watcher now. */
+  /** Returns whether output may be sent to this watcher now. */
   hasCredit(watcher: Watcher): boolean;
   tell(watcher: Watcher, output: WatchOutput): void;
-  /** The watcher has left, because nothing may be sent to it. It waits in the middle of a revision. */
+  /** Called when a watcher leaves for lack of credit in the middle of a revision. */
   onLate(watcher: Watcher): void;
 }
 
-/** A cohort may be empty. It then stays at its position. */
+/** A cohort may be empty, in which case it does not advance. */
 export class WatchCohort {
   readonly members: Set<Watcher> = new Set();
-  /**
-   * All events below this revision were sent to all members, except those of a revision that is
-   * under way.
-   */
+  /** All events below this revision have been sent to all members, except those of a revision in progress. */
   #nextRevision: number;
-  /** The position of the next event to look at, and the revision that is under way, or 0. */
+  /** The position of the next event to examine, and the revision in progress (or 0). */
   #position: number;
   #underWay = 0;
-  /** The position of the first event of the revision under way. */
+  /** The position of the first event of the revision in progress. */
   #underWayFrom = 0;
   readonly #machine: KvMachine;
   readonly #outlet: CohortOutlet;
   readonly #bounds: PartBounds;
   readonly #index: IntervalIndex<Set<Watcher>> = new IntervalIndex();
   readonly #hits: Set<Watcher>[] = [];
-  /** The parts without events, for members that want previous key-values and for the others. */
+  /** The empty parts, for members with and without previous key-value pairs. */
   #nothingWithPrevious = partOf(undefined, -1, 0);
   #nothing = partOf(undefined, -1, 0);
-  /** The members that have a part. Some of them may have left. */
+  /** The members that have a part. Some may have left since. */
   readonly #wanting: Watcher[] = [];
-  /** The length of the different parts that members have. */
+  /** Total size of the distinct parts that members hold. */
   #partsBytes = 0;
   readonly #packed: RevisionPart[] = [];
 
-  /** Begins at a revision, behind its first `skip` events. */
+  /** Starts at a revision, after its first `skip` events. */
   constructor(options: {
     readonly machine: KvMachine;
     readonly outlet: CohortOutlet;
@@ -110,24 +107,24 @@ export class WatchCohort {
   }
 
   /**
-   * Every event below this revision was sent to all members. No event at a later revision was sent
-   * to any of them.
+   * Every event below this revision has been sent to all members, and no event above it has been
+   * sent to any.
    */
   get frontier(): number {
     return this.#underWay > 0 ? this.#underWay : this.#nextRevision;
   }
 
   /**
-   * The first revision of which nothing was sent to any member. A watcher that wants nothing below
-   * it may join.
+   * The first revision from which nothing has been sent to any member. A watcher that needs nothing
+   * earlier may join.
    */
   get boundary(): number {
     return this.#underWay > 0 ? this.#underWay + 1 : this.#nextRevision;
   }
 
   /**
-   * Returns how many events the cohort has to pass before it reaches the first one that this
-   * watcher needs. Returns Infinity if the cohort has already passed one that it needs.
+   * Returns the number of events between the cohort and the first event that this watcher needs, or
+   * Infinity if the cohort has already passed it.
    */
   distanceTo(watcher: Watcher): number {
     const { next, skip } = watcher;
@@ -136,20 +133,17 @@ export class WatchCohort {
     return distance < 0 ? Number.POSITIVE_INFINITY : distance;
   }
 
-  /** Tells whether a part of the revision under way may have been sent to members. */
+  /** Whether part of the revision in progress may have been sent to members. */
   get isAmid(): boolean {
     return this.#underWay > 0 && this.members.size > 0;
   }
 
-  /** Returns the first revision of which this member may still need events. */
+  /** Returns the first revision from which this member may still need events. */
   nextOf(member: Watcher): number {
     return Math.max(member.next, this.frontier);
   }
 
-  /**
-   * Moves the cohort to another revision. No member may still need events of the revision under
-   * way.
-   */
+  /** Moves the cohort to another revision. No member may still need events from the revision in progress. */
   moveTo(revision: number): void {
     this.#underWay = 0;
     this.#nextRevision = revision;
@@ -170,7 +164,7 @@ export class WatchCohort {
     this.members.add(watcher);
   }
 
-  /** Removes a member. The watcher then records how far it has got. */
+  /** Removes a member, saving its progress in the watcher. */
   leave(member: Watcher): void {
     if (this.#underWay > 0 && member.next <= this.#underWay) {
       member.next = this.#underWay;
@@ -189,12 +183,12 @@ export class WatchCohort {
   }
 
   /**
-   * Sends the events below the revision `limit`, and looks at about `budget` of them. Returns what
-   * is left of the budget, or 0 if it has not reached `limit`.
+   * Sends the events below revision `limit`, examining about `budget` of them. Returns the
+   * remaining budget, or 0 if `limit` was not reached.
    */
   advance(limit: number, budget: number): number {
     const left = this.#read(limit, budget);
-    // The caller may give the packed events to another thread.
+    // The caller may transfer the encoded events to another thread.
     for (const part of this.#packed) part.packed = undefined;
     this.#packed.length = 0;
     return left;
@@ -204,7 +198,7 @@ export class WatchCohort {
     const { table } = this.#machine;
     let left = budget;
     for (;;) {
-      if (this.members.size === 0) return 0; // No member is left, because none had credit.
+      if (this.members.size === 0) return 0; // Every member left for lack of credit.
       const ref = this.#position < table.endEvent ? table.event(this.#position) : 0;
       const revision = ref === 0 ? Number.POSITIVE_INFINITY : table.revision(ref);
       if (this.#underWay > 0 && revision !== this.#underWay) {
@@ -233,7 +227,8 @@ export class WatchCohort {
   }
 
   /**
-   * Notes the event at the present position for those who want it. Returns the cost of full parts.
+   * Adds the current event to the parts of the members that match it. Returns the cost of sending
+   * any full parts.
    */
   #match(ref: RecordRef): number {
     const { table } = this.#machine;
@@ -248,7 +243,7 @@ export class WatchCohort {
         const { only } = member.request;
         if (member.next > this.#underWay || this.#position < member.from) continue;
         if (only !== undefined && (only === "deletes") !== isDeletion) continue;
-        // The member wants the present event, too. So it is certain that the revision continues.
+        // The member matches the current event too, so the revision definitely has another part.
         if (member.part !== undefined && this.#isFull(member.part)) cost += this.#tell(member, member.part, true);
         if (member.cohort === this) this.#include(member, ref);
       }
@@ -261,7 +256,7 @@ export class WatchCohort {
     return count >= events || packedBytes >= (this.#partsBytes > copiesBytes ? bytesMin : bytes);
   }
 
-  /** Adds the event at the present position to the member's part. */
+  /** Adds the current event to the member's part. */
   #include(member: Watcher, ref: RecordRef): void {
     const { prevKv } = member.request;
     if (member.part === undefined) this.#wanting.push(member);
@@ -285,8 +280,8 @@ export class WatchCohort {
   }
 
   /**
-   * Sends its part to a member. If the member has no credit, it leaves, and reads on from history
-   * later. Returns the cost.
+   * Sends a member its part and returns the cost. A member without credit leaves instead, and
+   * resumes from history later.
    */
   #tell(member: Watcher, part: RevisionPart, more: boolean): number {
     if (!this.#outlet.hasCredit(member)) {

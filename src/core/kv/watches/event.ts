@@ -1,36 +1,36 @@
 /**
- * The encoding of a watch event: u8 flags | kv | [kv before].
+ * The encoding of a watch event: u8 flags | kv | [previous kv].
  *
- * The flags are 1 for a deletion, 2 for a created key, and 4 if the previous key-value follows.
- * The cause of a deletion begins at bit 4. The events of one revision, or of one part of it, lie
- * one behind another, in the order of the operations.
+ * The flags are 1 for a deletion, 2 for a newly created key, and 4 if the previous key-value pair
+ * follows. A deletion's cause starts at bit 4. The events of a revision, or of one part of it, are
+ * concatenated in operation order.
  */
 import type { ByteWriter } from "../../bytes.ts";
 import { decodeKv, KV_HEADER_BYTES, writeKv, type UnpackedKv } from "../table/packed-kv.ts";
 import { CAUSES } from "../table/event-queue.ts";
 import type { DeletionCause, RecordRef, Table } from "../table/table.ts";
 
-/** The flags of a packed event. */
+/** The flags of an encoded event. */
 export const FLAG_EVENT_DELETE = 1;
 export const FLAG_CREATED = 2;
 export const FLAG_EVENT_PREV_KV = 4;
 const EVENT_CAUSE_SHIFT = 4;
-/** Stands in the place of the cause if that is unknown, as it is in the events of an etcd. */
+/** Replaces the cause when it is unknown, as in events from an etcd server. */
 export const FLAG_NO_CAUSE = 0xf0;
 
-/** An unpacked event. Keys and values are views. */
+/** A decoded event. Keys and values are views. */
 export interface UnpackedEvent {
   readonly kind: "put" | "delete";
   /** For a deletion, only `key` and `modRevision` are set. */
   readonly kv: UnpackedKv;
-  /** It is true for a put of a key that did not exist before. */
+  /** Whether this put created the key. */
   readonly created: boolean;
   readonly cause: DeletionCause | undefined;
   readonly prevKv: UnpackedKv | undefined;
   readonly next: number;
 }
 
-/** Returns the length of the event when it is packed. */
+/** Returns the encoded size of the event. */
 export function watchEventBytes(table: Table, ref: RecordRef, withPrevious: boolean): number {
   const bytes = 1 + KV_HEADER_BYTES + table.keyBytes(ref) + table.valueBytes(ref);
   const before = withPrevious ? table.previous(ref) : 0;
@@ -39,8 +39,8 @@ export function watchEventBytes(table: Table, ref: RecordRef, withPrevious: bool
 }
 
 /**
- * Packs the event that made this record. With `withPrevious` it includes the previous key-value,
- * if there was one.
+ * Encodes the event that created this record. With `withPrevious`, includes the previous key-value
+ * pair, if any.
  */
 export function writeWatchEvent(writer: ByteWriter, table: Table, ref: RecordRef, withPrevious: boolean): void {
   const cause = table.deletionCause(ref);
@@ -54,7 +54,6 @@ export function writeWatchEvent(writer: ByteWriter, table: Table, ref: RecordRef
   if (hasBefore) writeKv(writer, table, before, false);
 }
 
-/** Unpacks an event. */
 export function decodeWatchEvent(bytes: Uint8Array, offset: number): UnpackedEvent {
   const flags = bytes[offset] ?? 0;
   const kv = decodeKv(bytes, offset + 1);

@@ -1,6 +1,6 @@
 /**
- * Tests the property of machine.model.test.ts with actions that are mostly about watches. There
- * are many watches of few keys, and they often fall behind.
+ * Tests the property from machine.model.test.ts with watch-heavy actions: many watches on few keys,
+ * which often fall behind.
  */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
@@ -60,7 +60,7 @@ const action: fc.Arbitrary<Action> = fc.oneof(
 );
 const actions = fc.array(action, { minLength: 1, maxLength: 100, size: "max" });
 const history = fc.record({ revisionsMax: fc.constantFrom(2, 6, 15, 1_000), bytesMax: fc.constant(1_000_000) });
-/** The bounds are small, so that transactions and deletions of a few keys are sent in parts. */
+/** Small limits, so that transactions and deletions of only a few keys are sent in parts. */
 const parts = fc.constantFrom(
   { events: 1, bytes: 1_000, copiesBytes: 10_000, bytesMin: 100 },
   { events: 2, bytes: 1_000, copiesBytes: 10_000, bytesMin: 100 },
@@ -69,7 +69,7 @@ const parts = fc.constantFrom(
   { events: 100, bytes: 1_000_000, copiesBytes: 10_000_000, bytesMin: 100 },
 );
 
-test("each watcher receives exactly its own events or learns of a gap, however many begin and fall behind", () => {
+test("each watcher receives exactly its events or is notified of a gap, however many start and fall behind", () => {
   fc.assert(
     fc.property(history, parts, actions, (limits, bounds, done) => {
       new World({ createTable: createSimpleTable, history: limits, parts: bounds }).run(done);
@@ -78,7 +78,7 @@ test("each watcher receives exactly its own events or learns of a gap, however m
   );
 });
 
-/** Matches the names of the canaries whose error concerns watchers. */
+/** Matches the names of watcher-related mutants. */
 const OF_WATCHERS = /watcher|progress/;
 
 const opened = await openPrivates();

@@ -1,7 +1,4 @@
-/**
- * Tests the cost of thousands of watchers. The cost is counted in events and key bytes that are
- * looked at, not in time.
- */
+/** Tests the cost of thousands of watchers, measured in events and key bytes examined rather than time. */
 import { apply } from "../test/applying.ts";
 import { hubOf } from "../test/hub-of.ts";
 import assert from "node:assert/strict";
@@ -15,7 +12,7 @@ import { COHORTS_MAX, WATCHES_OWED_BYTES_MAX, type WatchOutput, type WatchReques
 
 const MANY = 10_000;
 
-/** Wraps a key so that each access is counted. */
+/** Wraps a key to count accesses. */
 function counted(key: Uint8Array, look: () => void): Uint8Array {
   return new Proxy(key, {
     get: (target, name) => {
@@ -26,7 +23,7 @@ function counted(key: Uint8Array, look: () => void): Uint8Array {
   });
 }
 
-/** A table that counts what the hub looks at. */
+/** A table that counts the hub's accesses. */
 class CountingTable extends SimpleTable {
   events = 0;
   keyLooks = 0;
@@ -60,7 +57,7 @@ class Scene {
     if (creditBytes > 0) hubOf(this.machine).credit(id, creditBytes);
   }
 
-  /** Returns all outputs. The counters then hold the cost of this call only. */
+  /** Returns all outputs. Afterward, the counters reflect only this call. */
   drain(records = 1_000): WatchOutput[] {
     const outputs: WatchOutput[] = [];
     this.table.events = 0;
@@ -73,7 +70,7 @@ class Scene {
   }
 }
 
-test("the cost of an event depends only on the watchers that want it", () => {
+test("the cost of an event depends only on the matching watchers", () => {
   const costs = [1, MANY].map((others) => {
     const scene = new Scene();
     for (let i = 1; i <= others; i++) scene.watch(i, { interval: intervalOf(`other/${i}`, `other/${i}\0`) });
@@ -84,7 +81,7 @@ test("the cost of an event depends only on the watchers that want it", () => {
     assert.ok(scene.table.events <= 201, `${scene.table.events} looks at 100 events`);
     return scene.table.keyLooks;
   });
-  // The logarithm of 10,000 is 14. Each step looks at a length and a few bytes.
+  // log2(10,000) is about 14, and each step reads a length and a few bytes.
   assert.ok(costs[1]! < costs[0]! + 100 * 14 * 20, `${costs.join(" and ")} looks at 100 keys`);
 });
 
@@ -99,7 +96,7 @@ test("an output for many watchers is packed once", () => {
   assert.equal(new Set(outputs.map(({ bytes }) => bytes.buffer)).size, 2, "one buffer for each revision");
 });
 
-test("an event that very many watchers want is sent in turns of a bounded length", () => {
+test("an event with very many watchers is sent over several bounded iterations", () => {
   const scene = new Scene();
   for (let i = 1; i <= MANY; i++) scene.watch(i, { interval: intervalOf("k", `l${i}`) });
   scene.put(["k"]);
@@ -112,7 +109,7 @@ test("an event that very many watchers want is sent in turns of a bounded length
   assert.equal(seen.size, MANY);
 });
 
-test("ten thousand watchers from the past read history together", () => {
+test("10,000 watchers starting in the past share one pass over history", () => {
   const scene = new Scene();
   const keys = Array.from({ length: 3_000 }, (_, i) => `k${i % MANY}`);
   scene.put(keys);
@@ -120,15 +117,15 @@ test("ten thousand watchers from the past read history together", () => {
   const outputs = scene.drain();
   const expected = keys.filter((_, i) => 2 + i >= 2 + (i % 2_500)).length;
   assert.equal(outputs.length, expected);
-  // If they read one after another, they would look at fifteen million events.
+  // Separate passes would examine 15 million events.
   assert.ok(scene.table.events < 20 * keys.length, `${scene.table.events} looks at ${keys.length} events`);
 });
 
-test("a watcher near the front is not delayed by watchers far behind, even if they use all cohorts", () => {
+test("a watcher near the front is not delayed by watchers far behind, even if they occupy every cohort", () => {
   const scene = new Scene();
   const far = 2_000;
   scene.put(Array.from({ length: (COHORTS_MAX + 3) * far }, () => "k"));
-  // Each watcher is so far before the last one that it needs a cohort of its own.
+  // Each watcher is so far behind the previous one that it needs its own cohort.
   for (let i = 0; i < COHORTS_MAX + 2; i++) scene.watch(i + 1, { fromRevision: (COHORTS_MAX + 2 - i) * far }, 1_000_000_000);
   const seen = new Map<number, number>();
   let nearId = 0;
@@ -146,7 +143,7 @@ test("a watcher near the front is not delayed by watchers far behind, even if th
   for (const revision of seen.values()) assert.equal(revision, scene.machine.revision);
 });
 
-test("the tree of intervals stays balanced, in whatever order they are added and removed", () => {
+test("the interval tree stays balanced under any order of additions and removals", () => {
   const index = new IntervalIndex<number>();
   const nameOf = (i: number): string => `k${String(i).padStart(5, "0")}`;
   for (let i = 0; i < MANY; i++) index.add(intervalOf(nameOf(i), `${nameOf(i)}~`), i);
@@ -163,7 +160,7 @@ test("the tree of intervals stays balanced, in whatever order they are added and
   }
 });
 
-test("watchers that do not read hold a bounded amount of memory together, and the others continue", () => {
+test("stalled watchers together hold bounded memory, and the others continue", () => {
   const scene = new Scene();
   const value = new Uint8Array(200_000);
   for (let i = 1; i <= 100; i++) scene.watch(i, { interval: intervalOf(`k${i}`, `k${i}\0`) }, 1_000_000_000);
@@ -178,7 +175,7 @@ test("watchers that do not read hold a bounded amount of memory together, and th
       else assert.ok(bytes > WATCHES_OWED_BYTES_MAX);
     }
   }
-  // One of them reads. It receives the rest one by one, and the others receive nothing.
+  // One of them resumes and receives the rest one at a time, while the others receive nothing.
   const revisions: number[] = [];
   for (let i = 0; i < 2; i++) {
     hubOf(scene.machine).credit(7, 200_000 + 1_000);
@@ -194,7 +191,7 @@ test("watchers that do not read hold a bounded amount of memory together, and th
   assert.equal(scene.drain().length, 2, "removed watchers no longer count toward the bound");
 });
 
-test("thousands of watchers that begin with a reset all receive it, and leave pins for others", () => {
+test("thousands of watchers that start with a reset all receive it without exhausting the pins", () => {
   const scene = new Scene();
   scene.put(["a", "b", "c"]);
   for (let i = 1; i <= 3_000; i++) scene.watch(i, { initial: true });

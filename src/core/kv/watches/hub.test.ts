@@ -64,7 +64,7 @@ function keysOf(output: WatchOutput): string[] {
   return keys;
 }
 
-test("watchers that want the same events receive the same bytes", () => {
+test("watchers of the same events receive the same bytes", () => {
   const machine = create();
   for (let id = 1; id <= 3; id++) watch(machine, id, { interval: intervalOf("a", "a\0") });
   watch(machine, 4, { interval: intervalOf("b", "b\0") });
@@ -74,7 +74,7 @@ test("watchers that want the same events receive the same bytes", () => {
   assert.equal(new Set(outputs.map(({ bytes }) => bytes.buffer)).size, 1);
 });
 
-test("all events of a revision are in one output, even if they were found in many slices", () => {
+test("all events of a revision are in one output, even if found across many slices", () => {
   const machine = create();
   for (let i = 0; i < 9; i++) put(machine, `k${i}`);
   watch(machine, 1);
@@ -89,7 +89,7 @@ function createLarge(): KvMachine {
   return new KvMachine({ table: createTable({ hashSeed: { low: 1, high: 2 } }), history });
 }
 
-/** Puts this many keys (k00000, k00001, ...) and deletes them all in one revision. */
+/** Puts `keys` keys (k00000, k00001, ...) and deletes them all in one revision. */
 function deleteMany(machine: KvMachine, keys: number): void {
   apply(machine, (batch) => {
     for (let i = 0; i < keys; i++) batch.put(bytesOf(`k${String(i).padStart(5, "0")}`), bytesOf(""));
@@ -98,7 +98,7 @@ function deleteMany(machine: KvMachine, keys: number): void {
   apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
 }
 
-test("a revision of very many events is sent in parts, and each part is made only when the reader has credit for it", () => {
+test("a huge revision is sent in parts, each built only when the reader has credit for it", () => {
   const machine = createLarge();
   const keys = 2 * REVISION_PART_EVENTS + 100;
   watch(machine, 1, { only: "deletes" }, 1);
@@ -131,10 +131,10 @@ test("a revision of very many events is sent in parts, and each part is made onl
   assert.deepEqual(found, found.toSorted(), "events come in the order of the operations");
 });
 
-test("a watcher that wants few events of a large revision receives them in one output", () => {
+test("a watcher that matches few events of a large revision receives them in one output", () => {
   const machine = createLarge();
   watch(machine, 1, { only: "deletes" }, 1_000_000_000);
-  // One interval crosses the border between two parts of the first watch. The other covers whole
+  // One interval spans the boundary between two of the first watch's parts. The other covers whole
   // parts.
   watch(machine, 2, { only: "deletes", interval: intervalOf("k08000", "k08500") }, 1_000_000_000);
   watch(machine, 3, { only: "deletes", interval: intervalOf("k1", "k3"), prevKv: true }, 1_000_000_000);
@@ -154,7 +154,7 @@ test("a watcher that wants few events of a large revision receives them in one o
   );
 });
 
-test("a revision larger than the bound on history is kept for a reader of its parts, but only for a limited time", () => {
+test("a revision that exceeds the history limit is retained for a reader of its parts, but only temporarily", () => {
   for (const isSlow of [false, true]) {
     const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 1_000, bytesMax: 5_000 } });
     hubOf(machine).partBounds.events = 10;
@@ -173,7 +173,7 @@ test("a revision larger than the bound on history is kept for a reader of its pa
       hubOf(machine).pump(1_000, now);
       while (!machine.maintain(1_000));
       hubOf(machine).credit(1, outputs.at(-1)!.bytes.length + WATCH_OUTPUT_BYTES);
-      // Each output is one part, because the credit allows no more.
+      // The credit allows only one part per output.
       do outputs.push(...hubOf(machine).pump(1_000, now));
       while (hubOf(machine).behind);
     }
@@ -191,7 +191,7 @@ test("a revision larger than the bound on history is kept for a reader of its pa
   }
 });
 
-test("watchers that keep reading get large revisions as a whole, even if these are compacted before anybody has read them", () => {
+test("active watchers receive large revisions in full, even if compacted before any watcher has read them", () => {
   const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 1_000, bytesMax: 5_000 } });
   const hub = hubOf(machine);
   hub.partBounds.events = 10;
@@ -201,8 +201,8 @@ test("watchers that keep reading get large revisions as a whole, even if these a
       for (let i = 0; i < keys; i++) batch.put(bytesOf(`${prefix}${i}`), new Uint8Array(100));
     });
   }
-  // The first watcher always has credit. The second has credit for one output at a time. The third
-  // has none when the deletion of its keys comes.
+  // The first watcher always has credit, the second has enough for one output at a time, and the
+  // third has none when its keys are deleted.
   watch(machine, 1, {}, 1_000_000_000);
   watch(machine, 2, {}, 1);
   watch(machine, 3, { interval: intervalOf("a", "b") }, 0);
@@ -241,7 +241,7 @@ test("watchers that keep reading get large revisions as a whole, even if these a
   assert.ok(machine.freedRevision >= deletions[1]!, "the deletions are freed some time after they were sent");
 });
 
-test("a watcher can begin with a compacted revision while another reads it in parts, and for some time afterwards", () => {
+test("a watcher can start at a compacted revision while another reads it in parts, and for a while afterward", () => {
   const machine = new KvMachine({ table: createSimpleTable(), history: { revisionsMax: 1_000, bytesMax: 5_000 } });
   const hub = hubOf(machine);
   hub.partBounds.events = 10;
@@ -262,7 +262,7 @@ test("a watcher can begin with a compacted revision while another reads it in pa
   assert.ok(machine.compactRevision >= deletion, "the deletion is compacted");
   pump();
   watch(machine, 2, { prevKv: true, fromRevision: deletion }, 1);
-  // The first watcher reads to its end and is removed. Then the second one reads.
+  // The first watcher finishes and is removed, then the second one reads.
   hub.credit(1, 1_000_000);
   pump();
   hub.remove(1);
@@ -286,12 +286,12 @@ test("a watcher can begin with a compacted revision while another reads it in pa
   assert.equal(told.get(4)![0]!.kind, "ended");
 });
 
-test("large events fill a part early, and the copies for many different ranges stay within a bound", () => {
+test("large events fill a part early, and the copies for many distinct ranges stay bounded", () => {
   const machine = createLarge();
   const value = new Uint8Array(20_000);
   const keys = 400;
-  // Each interval covers another three quarters of the keys. None of them wants everything in the
-  // pack, so all of them hold copies.
+  // Each interval covers a different three quarters of the keys. None matches the whole pack, so
+  // all of them hold copies.
   for (let id = 1; id <= 60; id++) watch(machine, id, { interval: intervalOf(`k${100 + id}`, `k${400 + id}`) }, 1_000_000_000);
   apply(machine, (batch) => {
     for (let i = 0; i < keys; i++) batch.put(bytesOf(`k${100 + i}`), value);
@@ -336,7 +336,7 @@ function joinWhileRevisionIsTold(machine: KvMachine): void {
   for (let i = 0; i < 8; i++) put(machine, `k${i}`);
   watch(machine, 1, { interval: intervalOf("k", "l") });
   apply(machine, (batch) => batch.deleteRange(intervalOf("", undefined)));
-  // Half of the deletion was looked at. Then other watchers ask for it from its beginning.
+  // Halfway through scanning the deletion, other watchers request it from the start.
   assert.deepEqual(hubOf(machine).pump(4), []);
   watch(machine, 2, { interval: intervalOf("k", "l"), fromRevision: machine.revision });
   watch(machine, 3, { interval: intervalOf("k1", "k8"), fromRevision: machine.revision });
@@ -355,7 +355,7 @@ test("a watcher that catches up while a revision is being sent receives all of i
   joinWhileRevisionIsTold(create());
 });
 
-test("the tests reject a hub that lets watchers join in the middle of a revision", async () => {
+test("the tests reject a hub that lets watchers join mid-revision", async () => {
   const opened = await openPrivates();
   const machine = new opened.KvMachine({ table: createSimpleTable(), history: { revisionsMax: 100, bytesMax: 1_000_000_000 } });
   giveHub(machine, opened.hubOf(machine));
@@ -366,7 +366,7 @@ test("the tests reject a hub that lets watchers join in the middle of a revision
   assert.throws(() => joinWhileRevisionIsTold(spoiled), assert.AssertionError);
 });
 
-test("a watcher without credit delays nobody, and continues from history when it has credit again", () => {
+test("a watcher without credit delays no others, and resumes from history when it regains credit", () => {
   const machine = create();
   watch(machine, 1, {}, 0);
   watch(machine, 2);
@@ -387,7 +387,7 @@ test("a watcher without credit delays nobody, and continues from history when it
   );
 });
 
-test("progress means that all events were sent, and is sent once for each request", () => {
+test("progress implies that all events were sent, and is sent once per request", () => {
   const machine = create();
   watch(machine, 1, { interval: intervalOf("x", "y") });
   put(machine, "a");
@@ -400,7 +400,7 @@ test("progress means that all events were sent, and is sent once for each reques
   assert.deepEqual(drain(machine), []);
 });
 
-test("a watch from a future revision receives nothing before it, and progress is never ahead of the data", () => {
+test("a watch from a future revision receives nothing earlier, and progress never runs ahead of the data", () => {
   const machine = create();
   assert.equal(watch(machine, 1, { fromRevision: 5 }), 4);
   for (let i = 0; i < 2; i++) put(machine, "a");
@@ -419,7 +419,7 @@ test("a watch from a future revision receives nothing before it, and progress is
   );
 });
 
-test("a watch from before the compact revision ends with COMPACTED, or begins with a reset", () => {
+test("a watch from before the compact revision ends with COMPACTED or starts with a reset", () => {
   const machine = create(2);
   for (let i = 0; i < 5; i++) put(machine, "a", String(i));
   assert.equal(machine.compactRevision, 4);
@@ -443,7 +443,7 @@ test("a watch from before the compact revision ends with COMPACTED, or begins wi
   assert.equal(hubOf(machine).count, 2);
 });
 
-test("an event for an expired key has the cause expiry and the previous value", () => {
+test("an expired key's event has the cause expiry and the previous value", () => {
   const machine = create();
   put(machine, "a", "gone", { ttlMs: 5 });
   watch(machine, 1, { prevKv: true, only: "deletes" });
@@ -458,7 +458,7 @@ test("an event for an expired key has the cause expiry and the previous value", 
   assert.equal(event.kv.modRevision, output!.revision);
 });
 
-test("a large reset is sent in parts of one revision", () => {
+test("a large reset is sent in parts at a single revision", () => {
   const machine = create();
   const value = new Uint8Array(20_000).fill(7);
   const keys = Math.ceil((RESET_BYTES_MAX * 2.2) / value.length);
@@ -488,7 +488,7 @@ test("a large reset is sent in parts of one revision", () => {
   assert.deepEqual(keysOf(outputs[3]!), ["later"]);
 });
 
-test("a reset whose reader stops releases history, and begins anew when the reader continues", () => {
+test("a reset whose reader stalls releases history, and restarts when the reader resumes", () => {
   const machine = create(2);
   put(machine, "a", "old");
   watch(machine, 1, { initial: true }, 0);
@@ -506,7 +506,7 @@ test("a reset whose reader stops releases history, and begins anew when the read
   );
 });
 
-test("a hub that is never pumped does not keep history for ever", () => {
+test("a hub that is never pumped does not retain history forever", () => {
   const machine = create(2);
   watch(machine, 1);
   put(machine, "a");
@@ -526,7 +526,7 @@ test("a hub that is never pumped does not keep history for ever", () => {
   );
 });
 
-test("watches continue after a snapshot, with its history or with COMPACTED", () => {
+test("after a snapshot, watches continue from its history or end with COMPACTED", () => {
   const leader = create(3);
   const follower = create(3);
   watch(follower, 1);
@@ -554,7 +554,7 @@ test("watches continue after a snapshot, with its history or with COMPACTED", ()
   ]);
 });
 
-test("a revision that was being sent when a snapshot arrived continues from the snapshot's state", () => {
+test("a revision in flight when a snapshot arrives continues from the snapshot's state", () => {
   const machine = create();
   for (let i = 0; i < 8; i++) put(machine, `k${i}`);
   watch(machine, 1);

@@ -1,17 +1,17 @@
 /**
  * The watches of one node.
  *
- * Watchers that have received all events are **synced**. They form one cohort (watches/cohort.ts)
- * at the end of history, called the front. Other watchers have to catch up: they asked for past
- * revisions, or had no credit when something was to be sent. They read history in slices, in a few
- * further cohorts, and join the front when they reach it.
+ * Watchers that have received every event are **synced**. They form one cohort (watches/cohort.ts)
+ * at the end of history, called the front. The others must catch up, because they requested past
+ * revisions or had no credit when output was ready. They read history in slices, in a few
+ * additional cohorts, and join the front when they reach it.
  *
- * There is no queue of events for a watcher. A watcher without credit falls behind, and reads
- * history when it continues. So no watcher delays another, and the cost of each is bounded,
- * whatever its reader does.
+ * Watchers have no event queues. Backpressure is credit-based: a watcher without credit falls
+ * behind and reads from history when it resumes. No watcher can delay another, and each one's cost
+ * is bounded whatever its consumer does.
  *
- * A watcher ends when it is removed. If history that it still needs is gone, it either ends with
- * COMPACTED or begins again with all present key-values ("reset", watches/resets.ts).
+ * A watcher runs until it is removed. If history that it still needs has been discarded, it either
+ * fails with COMPACTED or restarts from all current key-value pairs (a "reset", watches/resets.ts).
  */
 import { assert } from "../../assert.ts";
 import { boundBytes } from "../../bytes.ts";
@@ -24,77 +24,71 @@ export { REVISION_PART_EVENTS } from "./cohort.ts";
 export { RESET_BYTES_MAX } from "./resets.ts";
 export type { WatchOutput, WatchRequest } from "./watcher.ts";
 
-/**
- * How many bytes of credit an output costs in addition to its content. A reader that gives credit
- * back counts them too.
- */
+/** The credit charged per output in addition to its content. Consumers include it when they return credit. */
 export const WATCH_OUTPUT_BYTES = 64;
-/** The number of records that are read for one reset before the next watcher has its turn. */
+/** The number of records read for one reset before moving on to the next watcher. */
 const TURN_RECORDS = 256;
-/**
- * The largest number of cohorts that catch up at the same time. Each of them reads all events from
- * its own position to the front.
- */
+/** Maximum number of cohorts catching up at once. Each reads every event from its position to the front. */
 export const COHORTS_MAX = 4;
 /**
- * If a cohort is at most this many events away from a watcher's position, the watcher joins it.
- * Otherwise it gets a new cohort, if there is room for one.
+ * A watcher joins a cohort that is within this many events of its position. Otherwise it gets a new
+ * cohort, if the limit allows.
  */
 const NEAR_EVENTS = 1_024;
 /**
- * The bound on what all watchers together have received and not given back as credit. Above it,
- * each watcher may still receive WATCH_OWED_BYTES_MIN.
+ * Limit on the bytes outstanding across all watchers, that is, sent but not yet returned as credit.
+ * Above it, each watcher may still receive WATCH_OWED_BYTES_MIN.
  */
 export const WATCHES_OWED_BYTES_MAX: number = 16 << 20;
 export const WATCH_OWED_BYTES_MIN = 1_024;
 /**
  * A revision that is sent in parts stays in memory, even if it is very large, as long as its
- * reader takes each part within this time.
+ * consumer takes each part within this time.
  */
 export const AMID_MS_MAX = 30_000;
 /**
- * After its last reader, such a revision stays for this long. A client that has lost its connection
- * in the middle of the revision can begin it again.
+ * How long such a revision is retained after its last consumer, so that a client that disconnects
+ * in the middle of it can start it again.
  */
 export const RESUME_MS = 10_000;
 
 const EMPTY = { bytes: new Uint8Array(0), count: 0, reason: undefined, compactRevision: undefined, more: false } as const;
 
-/** There is one hub for each node. It stays when a snapshot brings a new machine. */
+/** One per node. The hub survives when a snapshot replaces the state machine. */
 export class WatchHub {
   /**
-   * The bounds above which a revision is sent in parts. Tests and simulations change them before
-   * anything is watched.
+   * The limits above which a revision is sent in parts. Tests and simulations override them before
+   * adding any watch.
    */
   readonly partBounds: PartBounds = { ...PART_BOUNDS };
   #machine: KvMachine;
   readonly #watchers: Map<number, Watcher> = new Map();
-  /** The cohort of the synced watchers. */
+  /** The cohort of synced watchers. */
   #front: WatchCohort;
-  /** The cohorts that catch up. None of them is empty. */
+  /** The cohorts that are catching up. None is empty. */
   #cohorts: WatchCohort[] = [];
   /**
-   * The watchers without a cohort that wait for a turn: those that are reset and have credit, and
-   * those that must hear that history is gone.
+   * Watchers without a cohort that are queued for service: those that are being reset and have
+   * credit, and those that must be notified of a gap in history.
    */
   readonly #waiting: Set<Watcher> = new Set();
-  /** The watchers with credit that need a new cohort while there are COHORTS_MAX. */
+  /** Watchers that have credit and need a new cohort, but are blocked by COHORTS_MAX. */
   readonly #early: Set<Watcher> = new Set();
   readonly #resets: WatchResets;
   /**
-   * The watchers in the middle of a revision that is sent in parts. Those without a cohort had no
-   * credit for the next part, which may be the first.
+   * Watchers in the middle of a multipart revision. Those without a cohort had no credit for their
+   * next part, which may be the first.
    */
   readonly #amid: Set<Watcher> = new Set();
-  /** The revisions that were sent in parts lately, and when. */
+  /** Revisions that were recently sent in parts, and when. */
   readonly #large: Map<number, number> = new Map();
-  /** The revisions in whose middle some watcher is, and those of #large. */
+  /** Revisions that some watcher is in the middle of, plus those in #large. */
   #amidRevisions: ReadonlySet<number> = new Set();
-  /** The watchers at the front that have asked for progress. */
+  /** Watchers at the front that have requested a progress notification. */
   readonly #progress: Set<Watcher> = new Set();
   #outputs: WatchOutput[] = [];
   readonly #outlet: CohortOutlet;
-  /** Counts the bytes that all watchers together have received and not given back as credit. */
+  /** Total bytes sent to all watchers and not yet returned as credit. */
   #owedBytes = 0;
   #keyBytes = 0;
   #exhausted = false;
@@ -122,19 +116,19 @@ export class WatchHub {
     return this.#watchers.size;
   }
 
-  /** The bytes of the intervals of all watchers. */
+  /** Total size of all watchers' interval bounds. */
   get keyBytes(): number {
     return this.#keyBytes;
   }
 
-  /** Tells whether another call of pump() would find work. */
+  /** Whether another call to pump() would find work. */
   get behind(): boolean {
     return this.#exhausted || this.#waiting.size > 0 || this.#early.size > 0 || this.#cohorts.length > 0;
   }
 
   /**
-   * Adds a watcher. It will receive every event after the revision that is returned, or a gap. It
-   * has no credit yet.
+   * Adds a watcher, initially without credit. It will receive either every event after the returned
+   * revision or a gap.
    */
   add(request: WatchRequest): { readonly revision: number } {
     assert(!this.#watchers.has(request.id), "a watch is added once");
@@ -163,12 +157,12 @@ export class WatchHub {
   }
 
   /**
-   * Gives a watcher credit for further bytes of output. Each output costs its content and
+   * Grants a watcher credit for more bytes of output. Each output costs its content plus
    * WATCH_OUTPUT_BYTES.
    *
-   * An output is never divided. The last one may exceed the credit, and the next one then waits
-   * until the debt is paid. While all watchers together owe more than WATCHES_OWED_BYTES_MAX, each
-   * has credit only for WATCH_OWED_BYTES_MIN.
+   * Outputs are never split, so the last one may overdraw the credit, and the next then waits until
+   * the balance is positive. While more than WATCHES_OWED_BYTES_MAX is outstanding across all
+   * watchers, each is limited to WATCH_OWED_BYTES_MIN.
    */
   credit(id: number, bytes: number): void {
     const watcher = this.#watchers.get(id);
@@ -185,14 +179,14 @@ export class WatchHub {
     return watcher !== undefined && this.#canBeTold(watcher);
   }
 
-  /** Returns when something was last sent to the watcher, as the `now` of pump(). */
+  /** Returns when output was last sent to the watcher, in terms of the `now` passed to pump(). */
   toldAt(id: number): number {
     return this.#watchers.get(id)?.toldAt ?? Number.NEGATIVE_INFINITY;
   }
 
   /**
-   * Asks for one "progress" output as soon as all present events were sent. It is sent even
-   * without credit, but it is charged.
+   * Requests one "progress" output once all current events have been sent. It is sent even without
+   * credit, but is still charged.
    */
   requestProgress(id: number): void {
     const watcher = this.#watchers.get(id);
@@ -202,12 +196,13 @@ export class WatchHub {
   }
 
   /**
-   * Returns the lowest revision whose history this hub still needs, within a bound. Memory from
-   * there on is not freed.
+   * Returns the lowest revision whose history this hub still needs, subject to a limit. Memory from
+   * that revision onward is not freed.
    *
-   * A revision may be larger than all history may be. It is compacted with the next entry then. The
-   * watchers that read it, or are about to, still get all of it: see HistoryLedger.freedAnyway().
-   * In the middle of a revision they may hold back HELD_LIMITS, however little history is kept.
+   * A single revision can exceed the history limit, and is then compacted by the next entry.
+   * Watchers that are reading it, or are about to, still receive all of it: see
+   * HistoryLedger.freedAnyway(). In the middle of a revision they may hold back up to HELD_LIMITS,
+   * however low the history limits are.
    */
   holds(): number {
     let wanted = Number.POSITIVE_INFINITY;
@@ -224,9 +219,9 @@ export class WatchHub {
   }
 
   /**
-   * Keeps a revision for a watcher that has no credit for its next part. It may also be one that
-   * begins with a revision which others are reading, even if that was compacted meanwhile. So a
-   * client that has begun to read that revision can begin it again.
+   * Retains a revision for a watcher that has no credit for its next part. Also used for a new
+   * watcher that starts at a revision that others are still reading, even if it has since been
+   * compacted, so that a client that was partway through the revision can start it again.
    */
   #holdAmid(watcher: Watcher): void {
     watcher.toldAt = this.#now;
@@ -250,16 +245,16 @@ export class WatchHub {
   }
 
   /**
-   * Finds what can be sent, and looks at about `recordsMax` events. `now` is stored as the time at
-   * which it was sent.
+   * Collects the outputs that can be sent, examining about `recordsMax` events. `now` is recorded
+   * as their send time.
    */
   pump(recordsMax: number, now = 0): readonly WatchOutput[] {
     const budget = Math.max(1, recordsMax);
     this.#now = now;
     this.#resets.dropLate();
     for (const cohort of [this.#front, ...this.#cohorts]) this.#loseTrack(cohort);
-    // A quarter of the budget is for the watchers that catch up, so that steady writes cannot stop
-    // them.
+    // Reserve a quarter of the budget for watchers that are catching up, so that steady writes
+    // cannot starve them.
     const isAlone = this.#waiting.size === 0 && this.#early.size === 0 && this.#cohorts.length === 0;
     const share = isAlone ? budget : Math.ceil((budget * 3) / 4);
     const left = this.#follow(share);
@@ -272,12 +267,12 @@ export class WatchHub {
   }
 
   /**
-   * Continues with a new machine, after a snapshot has replaced the state. The machine now belongs
-   * to this hub.
+   * Switches to a new state machine after a snapshot has replaced the state. The machine now
+   * belongs to this hub.
    */
   rebase(machine: KvMachine): void {
-    // If a watcher was in the middle of a revision, the new state provides the rest. Each watcher
-    // knows how many events of the revision it has passed.
+    // A watcher in the middle of a revision knows how many of its events it has passed, and gets
+    // the rest from the new state.
     for (const watcher of this.#watchers.values()) this.#detach(watcher);
     this.#machine = machine;
     machine.keepHistoryFor(() => this.holds());
@@ -294,7 +289,7 @@ export class WatchHub {
     }
   }
 
-  /** Takes its place from a watcher. */
+  /** Removes a watcher from its cohort or queue. */
   #detach(watcher: Watcher): void {
     this.#waiting.delete(watcher);
     this.#early.delete(watcher);
@@ -305,15 +300,15 @@ export class WatchHub {
   }
 
   /**
-   * Finds the right place for a watcher that has no cohort: at the front, in a cohort that catches
-   * up, or among those that wait. A watcher that cannot continue gets no place.
+   * Assigns a watcher that has no cohort to the front, to a catch-up cohort, or to the waiting
+   * queue. A watcher that cannot make progress is left unassigned.
    */
   #place(watcher: Watcher): void {
     this.#early.delete(watcher);
     if (watcher.reset === undefined && watcher.next <= this.#machine.freedRevision) watcher.gap = true;
     if (watcher.gap) this.#amid.delete(watcher);
     if (watcher.gap || watcher.reset !== undefined) {
-      // The end of a watch can be told without credit.
+      // Ending a watch needs no credit.
       if (this.#canBeTold(watcher) || (watcher.gap && watcher.request.onGap === "throw")) this.#waiting.add(watcher);
     } else if (watcher.next >= this.#front.boundary) {
       this.#joinFront(watcher);
@@ -322,7 +317,7 @@ export class WatchHub {
     }
   }
 
-  /** Lets a watcher catch up, together with others that are near. */
+  /** Adds a watcher to a catch-up cohort, sharing one with nearby watchers if possible. */
   #joinOthers(watcher: Watcher): void {
     let nearest: WatchCohort | undefined;
     let distance = Number.POSITIVE_INFINITY;
@@ -338,8 +333,8 @@ export class WatchHub {
   }
 
   /**
-   * Tells whether something may be sent to this watcher. If not, it owes something, so its reader
-   * will give credit and the watcher is looked at again.
+   * Returns whether output may be sent to this watcher. If not, it has bytes outstanding, so its
+   * consumer will return credit and the watcher will be reconsidered then.
    */
   #canBeTold({ creditBytes, owedBytes }: Watcher): boolean {
     return creditBytes > 0 && (this.#owedBytes < WATCHES_OWED_BYTES_MAX || owedBytes < WATCH_OWED_BYTES_MIN);
@@ -357,16 +352,16 @@ export class WatchHub {
   #joinFront(watcher: Watcher): void {
     const front = this.#front;
     const machine = this.#machine;
-    // The front had no members, so nothing was sent lately. It skips the events that this watcher
-    // does not need.
+    // An empty front has sent nothing recently, so it can skip the events that this watcher does
+    // not need.
     if (front.members.size === 0) front.moveTo(Math.max(front.boundary, Math.min(watcher.next, machine.revision + 1)));
     this.#join(front, watcher);
     if (watcher.progressAt >= 0) this.#progress.add(watcher);
   }
 
   /**
-   * Handles a cohort whose next events were freed. Members that needed them have a gap. The others
-   * continue.
+   * Handles a cohort whose next events have been freed. Members that needed them have a gap, and
+   * the others continue.
    */
   #loseTrack(cohort: WatchCohort): void {
     const { freedRevision } = this.#machine;
@@ -379,13 +374,13 @@ export class WatchHub {
     cohort.moveTo(freedRevision + 1);
   }
 
-  /** Sends new events to the synced watchers. Returns what is left of the budget. */
+  /** Sends new events to the synced watchers. Returns the remaining budget. */
   #follow(budget: number): number {
     const front = this.#front;
     const machine = this.#machine;
     this.#exhausted = false;
-    // Records above the machine's revision belong to a command that is not finished. Watchers must
-    // not see them yet.
+    // Records above the machine's revision belong to an unfinished command and must not be visible
+    // to watchers yet.
     const limit = machine.revision + 1;
     if (front.members.size === 0) {
       front.moveTo(limit);
@@ -403,8 +398,8 @@ export class WatchHub {
   }
 
   /**
-   * Advances the cohorts that catch up. The one nearest to the front gets half of the budget, so
-   * that one after another reaches it. All of them share the other half.
+   * Advances the catch-up cohorts. The one nearest to the front gets half of the budget, so that
+   * they reach it one after another. The other half is shared by all of them.
    */
   #advanceCohorts(budget: number): void {
     if (this.#cohorts.length === 0) return;
@@ -420,13 +415,13 @@ export class WatchHub {
     let left = cohort.advance(this.#front.boundary, budget);
     for (const watcher of cohort.members) {
       if (left-- <= 0) return;
-      // Members that had no credit have already left.
+      // Members without credit have already left.
       cohort.leave(watcher);
       this.#place(watcher);
     }
   }
 
-  /** Gives each waiting watcher its turn once. */
+  /** Serves each waiting watcher once. */
   #serve(budgetBefore: number): void {
     let budget = budgetBefore;
     let count = this.#waiting.size;
@@ -441,7 +436,7 @@ export class WatchHub {
       }
     }
     if (this.#early.size === 0 || this.#cohorts.length >= COHORTS_MAX) return;
-    // There is room for a new cohort. It begins with the watcher that is furthest back, so that it
+    // A new cohort is allowed now. Start it at the watcher that is furthest behind, so that it
     // serves all the others too.
     const early = [...this.#early].sort((one, other) => one.next - other.next || one.skip - other.skip);
     for (const watcher of early) this.#place(watcher);
@@ -476,7 +471,7 @@ export class WatchHub {
     }
     const { revision, kvs, count, more } = part;
     this.#tell(watcher, { ...EMPTY, id: watcher.request.id, kind: "reset", revision, bytes: kvs, count, reason: reset, more });
-    // Without credit, a watcher in a reset has to wait too.
+    // A watcher that is being reset also has to wait for credit.
     this.#place(watcher);
     return budget;
   }
@@ -499,21 +494,18 @@ export class WatchHub {
     this.remove(id);
   }
 
-  /**
-   * Sends "progress" to the watchers at the front that have asked for it and have received
-   * everything.
-   */
+  /** Sends "progress" to the watchers at the front that requested it and are fully caught up. */
   #tellProgress(): void {
     if (this.#progress.size === 0) return;
     const front = this.#front;
     const machine = this.#machine;
     for (const watcher of this.#progress) {
       if (watcher.cohort !== front) {
-        this.#progress.delete(watcher); // The watcher is added again when it returns to the front.
+        this.#progress.delete(watcher); // Added again when it rejoins the front.
         continue;
       }
       const next = front.nextOf(watcher);
-      // No progress is sent between two parts of a revision.
+      // Never send progress between the parts of a revision.
       if (next <= watcher.progressAt || this.#amid.has(watcher)) continue;
       this.#progress.delete(watcher);
       watcher.progressAt = -1;

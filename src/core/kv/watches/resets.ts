@@ -1,8 +1,8 @@
 /**
- * Resets. A watcher that is reset receives all present key-values as of one pinned revision, and
- * continues from there. They are read in slices and sent in parts of bounded size. Each part waits
- * for credit, and only a few resets are read at the same time. So a reset of any size needs a
- * bounded amount of memory.
+ * Watch resets. A watcher that is reset receives all current key-value pairs at one pinned revision
+ * and continues from there. The pairs are read in slices and sent in bounded parts. Each part waits
+ * for credit and only a few resets are read concurrently, so a reset of any size uses bounded
+ * memory.
  */
 import { assert } from "../../assert.ts";
 import { keyAfter } from "../../bytes.ts";
@@ -12,23 +12,22 @@ import { decodeKv } from "../table/packed-kv.ts";
 import type { ResetReason, Watcher } from "./watcher.ts";
 
 /**
- * A reset up to this size is one output. A larger one is sent in parts of about this size. A part
- * ends with the record that fills it.
+ * A reset up to this size is a single output. A larger one is sent in parts of about this size,
+ * each ending with the record that fills it.
  */
 export const RESET_BYTES_MAX = 262_144;
-/** The size of the parts while all watchers together owe as much as they may. */
+/** The part size while the limit on outstanding bytes across all watchers is reached. */
 export const RESET_BYTES_MIN = 4_096;
-/** The largest number of parts that are read at the same time. */
+/** Maximum number of parts being read concurrently. */
 export const RESETS_READ_MAX = 32;
 /**
- * The largest number of revisions that resets pin at the same time, so that other reads can pin
- * some too. Above it, the reset that has waited longest for its reader gives up its pin and begins
- * anew.
+ * Maximum number of pins held by resets, which leaves some for other reads. At the limit, the reset
+ * that has waited longest for its consumer loses its pin and restarts.
  */
 const RESET_PINS_MAX = 1_000;
 /**
- * How much compacted history watchers may keep in memory. Those that are not in the middle of a
- * revision may also not keep more than the limits of history themselves.
+ * Limits on the compacted history that watchers may keep in memory. Watchers that are not in the
+ * middle of a revision are also capped by the history limits themselves.
  */
 export const HELD_LIMITS: HistoryLimits = { revisionsMax: 100_000, bytesMax: 64 << 20 };
 
@@ -42,7 +41,7 @@ export interface ResetPart {
   readonly more: boolean;
 }
 
-/** The resets of one hub. A watcher that is being reset is in no cohort. */
+/** The resets of one hub. A watcher that is being reset belongs to no cohort. */
 export class WatchResets {
   #machine: KvMachine;
   /** The watchers that hold a pin. */
@@ -54,8 +53,8 @@ export class WatchResets {
   }
 
   /**
-   * Begins a reset as of the present revision. If very many begin at the same time, it is the
-   * revision at the watcher's turn.
+   * Starts a reset at the current revision. If too many start at once, the revision is chosen when
+   * the watcher is served.
    */
   begin(watcher: Watcher, reason: ResetReason): void {
     watcher.reset = reason;
@@ -70,18 +69,15 @@ export class WatchResets {
   }
 
   /**
-   * Continues with a new machine, after a snapshot has replaced the state. All pins of the old
-   * state are released.
+   * Switches to a new state machine after a snapshot has replaced the state, releasing all pins on
+   * the old one.
    */
   rebase(machine: KvMachine): void {
     for (const watcher of this.#pinned) this.#release(watcher);
     this.#machine = machine;
   }
 
-  /**
-   * Tells whether this watcher can have its turn. There is a bound on the parts that are read at
-   * the same time, and on the pins.
-   */
+  /** Returns whether this watcher can be served, given the limits on concurrent part reads and on pins. */
   canRead(watcher: Watcher): boolean {
     if (watcher.reading !== undefined) return true;
     if (this.#reading >= RESETS_READ_MAX) return false;
@@ -90,9 +86,9 @@ export class WatchResets {
   }
 
   /**
-   * Reads on, up to `records` records. A new part ends behind `bytesMax` bytes. Returns a part
-   * when it is complete, else undefined. If `more` is false, the reset has ended. The caller must
-   * ask canRead() first.
+   * Reads up to `records` more records. A new part ends after `bytesMax` bytes. Returns the part
+   * once it is complete, otherwise undefined. If `more` is false, the reset is finished. The caller
+   * must check canRead() first.
    */
   step(watcher: Watcher, options: { readonly records: number; readonly bytesMax: number }): ResetPart | undefined {
     const machine = this.#machine;
@@ -119,10 +115,7 @@ export class WatchResets {
     return { revision, kvs, count, more };
   }
 
-  /**
-   * Releases the pins of watchers whose readers take too long. Their resets begin anew when the
-   * readers continue.
-   */
+  /** Releases the pins of watchers with slow consumers. Their resets restart when the consumers resume. */
   dropLate(): void {
     if (this.#pinned.size === 0) return;
     const { compactRevision } = this.#machine;
@@ -160,8 +153,8 @@ export class WatchResets {
 }
 
 /**
- * Returns the revision up to which history is freed even if watchers still want it, unless they are
- * in the middle of a revision.
+ * Returns the revision through which history is freed even if watchers still need it, unless they
+ * are in the middle of a revision.
  */
 export function freedAnyway(machine: KvMachine): number {
   const { revisionsMax, bytesMax } = machine.history;

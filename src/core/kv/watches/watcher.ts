@@ -1,46 +1,46 @@
 /**
- * One watcher of a hub: what it asked for, how far it has got, and where it is. This file has only
- * the state. The rules are in the hub (watches/hub.ts) and its cohorts (watches/cohort.ts).
+ * The state of one watcher: its request, its progress and its cohort. The logic is in the hub
+ * (watches/hub.ts) and its cohorts (watches/cohort.ts).
  */
 import type { RevisionPart, WatchCohort } from "./cohort.ts";
 import type { Pin } from "../table/pins.ts";
 import type { RangeReading } from "../reads/range.ts";
 import type { KeyInterval } from "../../bytes.ts";
 
-/** A watcher asks for events with this request. */
+/** The parameters of a watch. */
 export interface WatchRequest {
-  /** A number that no other watcher of the hub has. */
+  /** Unique within the hub. */
   readonly id: number;
-  /** The interval to watch. The hub keeps it, so its bytes must not change. */
+  /** The interval to watch. The hub retains it, so its bytes must not change. */
   readonly interval: KeyInterval;
   /**
-   * The first revision that is wanted, which may be a future one. undefined means the next one. It
-   * is ignored if `initial` is true.
+   * The first revision to deliver, which may be in the future. Defaults to the next revision.
+   * Ignored if `initial` is true.
    */
   readonly fromRevision: number | undefined;
   readonly prevKv: boolean;
   readonly only: "puts" | "deletes" | undefined;
-  /** It is true if the watch begins with a reset, which contains the present key-values. */
+  /** Whether the watch starts with a reset that contains the current key-value pairs. */
   readonly initial: boolean;
   readonly onGap: "throw" | "reset";
 }
 
-/** Why a reset was sent. "restored" is for a cluster that was founded from a backup. */
+/** Why a reset was sent. "restored" means that the cluster was bootstrapped from a backup. */
 export type ResetReason = "initial" | "compacted" | "restored";
 
 /** An output for one watcher. */
 export interface WatchOutput {
   readonly id: number;
   /**
-   * "events": all events that match at `revision`, or some of them if `more` is true. "progress":
-   * nothing more has matched up to and including `revision`. "reset": the key-values at
+   * "events": all matching events at `revision`, or some of them if `more` is true. "progress":
+   * nothing else has matched up to and including `revision`. "reset": the key-value pairs at
    * `revision`.
    */
   readonly kind: "events" | "progress" | "reset" | "ended";
   readonly revision: number;
   /**
-   * The packed events, or the packed key-values of a reset. Several outputs may share one buffer.
-   * It must not be changed, and it can be transferred only once.
+   * The encoded events, or the encoded key-value pairs of a reset. Several outputs may share one
+   * buffer, so it must not be modified and can be transferred only once.
    */
   readonly bytes: Uint8Array<ArrayBuffer>;
   readonly count: number;
@@ -48,12 +48,12 @@ export interface WatchOutput {
   /** For "ended": the watcher needed history at or before this revision. */
   readonly compactRevision: number | undefined;
   /**
-   * It is true if the watcher's next output continues this one, at the same revision.
+   * Whether the watcher's next output continues this one, at the same revision.
    *
-   * A reset above RESET_BYTES_MAX is sent in this way. If the next output is a reset of another
-   * revision, the reset began anew, and the parts before it are void. The events of a revision
-   * above the PART_BOUNDS are sent in this way too. No other output comes between their parts,
-   * unless history was lost meanwhile: then a reset or the end follows.
+   * This is used for a reset larger than RESET_BYTES_MAX. If the next output is a reset at a
+   * different revision, the reset has restarted and the earlier parts must be discarded. It is also
+   * used for a revision whose events exceed PART_BOUNDS. No other output comes between those parts,
+   * unless history is lost in the meantime, in which case a reset or the end of the watch follows.
    */
   readonly more: boolean;
 }
@@ -62,41 +62,37 @@ export interface WatchOutput {
 export class Watcher {
   readonly request: WatchRequest;
   /**
-   * All events below this revision were sent. In a cohort, the watcher may be further: see
-   * WatchCohort.nextOf().
+   * All events below this revision have been sent. In a cohort, the watcher may be further along:
+   * see WatchCohort.nextOf().
    */
   next: number;
   /**
-   * How many events of revision `next` this watcher has passed. It is above 0 only while a large
-   * revision is sent in parts. It is not valid inside a cohort.
+   * How many events of revision `next` this watcher has passed. Nonzero only while a large revision
+   * is being sent in parts. Not valid while in a cohort.
    */
   skip = 0;
   creditBytes = 0;
-  /** Counts the bytes that were sent and have not come back as credit. */
+  /** Bytes sent and not yet returned as credit. */
   owedBytes = 0;
-  /** When something was last sent to the watcher, on the clock of the caller of pump(). */
+  /** When output was last sent to the watcher, on the clock of pump()'s caller. */
   toldAt: number = Number.NEGATIVE_INFINITY;
   cohort: WatchCohort | undefined = undefined;
   /**
-   * Set in a cohort: the watcher needs no event before this position in history. It has received
-   * the part of a revision that lies before it.
+   * In a cohort, the history position before which the watcher needs no events, because it has
+   * already received that part of the revision.
    */
   from = 0;
-  /** Set in a cohort if the revision under way has events for the watcher. */
+  /** In a cohort, set if the revision in progress has events for this watcher. */
   part: RevisionPart | undefined = undefined;
-  /** It is true if the watcher needs events that are gone. */
+  /** Whether the watcher needs events that have been discarded. */
   gap = false;
-  /**
-   * Set while the watcher is being reset: the reason, the pin, and the part that is being read.
-   */
+  /** Set during a reset: the reason, the pin, and the part being read. */
   reset: ResetReason | undefined = undefined;
   pin: Pin | undefined = undefined;
   reading: RangeReading | undefined = undefined;
-  /**
-   * The key at which the next part of the reset begins. undefined means the start of the interval.
-   */
+  /** The key at which the reset's next part starts, or undefined for the start of the interval. */
   resetFrom: Uint8Array | undefined = undefined;
-  /** The revision of the data when progress was asked for, or -1. */
+  /** The store's revision when progress was requested, or -1. */
   progressAt = -1;
 
   constructor(request: WatchRequest, next: number) {

@@ -1,7 +1,7 @@
 /**
- * Members in memory, for tests. Messages lie in a list until the test delivers them. Writes lie in
- * a queue until the test completes them. The clock of each member moves only when the test moves
- * it. Nothing happens by itself, so the test's lines are the schedule.
+ * An in-memory test cluster. Messages and writes stay queued until the test delivers or completes
+ * them, and each member's clock moves only when the test advances it. Nothing happens
+ * spontaneously, so the test's code is the schedule.
  */
 import { assert } from "../../assert.ts";
 import type { Configuration, MemberId, MemberRecord } from "../configuration.ts";
@@ -12,10 +12,7 @@ import type { LogRead, ReadState, RecoveredLog, Vote } from "../ready.ts";
 
 export const TIMING: RaftTiming = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
 
-/**
- * Returns the id of a member. Tests name members by the letters "A" to "Z", whose ids end in 0a,
- * 0b and so on.
- */
+/** Returns a member's ID. Tests name members "A" to "Z", whose IDs end in 0a, 0b and so on. */
 export function idOf(letter: string): MemberId {
   return (letter.charCodeAt(0) - 55).toString(16).padStart(16, "0");
 }
@@ -46,7 +43,7 @@ export function configurationOfLetters(lists: {
   };
 }
 
-/** Makes a sealed entry with a text as its payload. */
+/** Creates a sealed entry with a text payload. */
 export function commandEntry(
   fields: { readonly index: number; readonly term: number; readonly clockMs?: number },
   text = "",
@@ -72,14 +69,14 @@ export function textOf(entry: Entry): string {
   return entry.kind === "command" ? new TextDecoder().decode(entry.record.subarray(ENTRY_HEADER_BYTES)) : `<${entry.kind}>`;
 }
 
-/** A write on its way to the disk, and the messages that wait for it. */
+/** An in-flight disk write and the messages that wait for it. */
 interface DiskWrite {
   readonly vote: Vote | undefined;
   readonly entries: readonly Entry[];
   readonly messages: readonly Message[];
 }
 
-/** Holds what survives a crash, and the writes that are still on their way. */
+/** The state that survives a crash, plus the in-flight writes. */
 export class TestDisk {
   vote: Vote = { term: 0, votedFor: undefined };
   base: SnapshotMeta;
@@ -160,18 +157,18 @@ export interface SnapshotUnderWay {
 
 export interface ClusterOptions {
   readonly letters: string;
-  /** The configuration that every member starts from. Default: all letters are voters. */
+  /** Every member's initial configuration. Default: all letters are voters. */
   readonly configuration?: Configuration;
   readonly limits?: Partial<RaftLimits>;
   readonly timing?: RaftTiming;
   /**
-   * Makes the random source of a member. Default: the first letter has an election timeout of T,
-   * and each further letter a longer one.
+   * Creates a member's random source. Default: the first letter has an election timeout of T, and
+   * each later letter a longer one.
    */
   readonly random?: (letter: string) => () => number;
   /** An implementation to test in place of the shipped one. */
   readonly raft?: typeof Raft | undefined;
-  /** The time at which the clocks begin. */
+  /** The initial clock value. */
   readonly now?: number;
 }
 
@@ -185,7 +182,7 @@ export class TestMember {
   now: number;
   /** The wall clock minus the monotonic clock. */
   wallOffset = 1_000_000;
-  /** The answers to reads, oldest first. */
+  /** Read results, oldest first. */
   readonly reads: ReadState[] = [];
   readonly logReads: LogRead[] = [];
   appliedIndex: number;
@@ -200,7 +197,7 @@ export class TestMember {
     this.raft = this.#start();
   }
 
-  /** Stops the member. Everything that is not on its disk is lost. */
+  /** Stops the member, losing everything that is not on its disk. */
   crash(): void {
     this.up = false;
     this.disk.queue.length = 0;
@@ -208,7 +205,7 @@ export class TestMember {
     this.reads.length = 0;
     const { snapshots } = this.cluster;
     this.cluster.snapshots = snapshots.filter(({ from, to }) => from !== this.id && to !== this.id);
-    // Every sender of a snapshot to this member is told that it failed.
+    // Report failure to every member that is sending this one a snapshot.
     for (const { from, to } of snapshots) {
       const sender = this.cluster.member(letterOf(from));
       if (to !== this.id || !sender.up) continue;
@@ -225,7 +222,7 @@ export class TestMember {
     this.raft = this.#start();
   }
 
-  /** Ends a turn: sends the messages, and puts the writes into the disk's queue. */
+  /** Ends an iteration: sends the messages and queues the disk writes. */
   turn(): void {
     while (this.up && this.raft.hasReady()) {
       const ready = this.raft.takeReady();
@@ -242,7 +239,7 @@ export class TestMember {
     this.cluster.onTurn?.(this);
   }
 
-  /** Begins a turn with the present time of the member's clock. */
+  /** Begins an iteration at the member's current time. */
   begin(): void {
     this.raft.advance(this.now, this.now + this.wallOffset);
   }
@@ -254,7 +251,7 @@ export class TestMember {
     this.turn();
   }
 
-  /** Completes the oldest write to the disk. */
+  /** Completes the oldest disk write. */
   persist(): boolean {
     const write = this.disk.queue.shift();
     if (write === undefined) return false;
@@ -268,7 +265,10 @@ export class TestMember {
     return true;
   }
 
-  /** A node takes no turn for a write that Raft does not await. So all tests check that such a turn would do nothing. */
+  /**
+   * A node runs no iteration for a write that Raft does not await, so every test checks that such
+   * an iteration would be a no-op.
+   */
   #onPersisted({ index, term }: Entry): void {
     const { raft } = this;
     const mayWait = !raft.awaitsDisk && !raft.hasReady();
@@ -296,10 +296,7 @@ export class TestMember {
     this.raft.onApplied(this.appliedIndex);
   }
 
-  /**
-   * Makes a snapshot as of an index that is applied and on disk. Then discards the log up to
-   * `discardThrough`.
-   */
+  /** Takes a snapshot at an applied, persisted index, then discards the log through `discardThrough`. */
   snapshot(index: number, discardThrough: number): void {
     const entry = this.disk.entries[index - this.disk.firstIndex];
     assert(
@@ -314,7 +311,7 @@ export class TestMember {
     this.turn();
   }
 
-  /** Answers the oldest LogRead from the disk. */
+  /** Serves the oldest LogRead from disk. */
   answerLogRead(): boolean {
     const read = this.logReads.shift();
     if (read === undefined) return false;
@@ -342,7 +339,7 @@ export class TestMember {
   }
 }
 
-/** Gives A the shortest election timeout, B the next longer one, and so on. */
+/** Gives A the shortest election timeout, B the next shortest, and so on. */
 function steady(letter: string): () => number {
   return () => (((letter.charCodeAt(0) - 65) % 8) / 8) * 2 ** 32;
 }
@@ -352,9 +349,9 @@ export class TestCluster {
   readonly members: Map<string, TestMember> = new Map();
   messages: Message[] = [];
   snapshots: SnapshotUnderWay[] = [];
-  /** Called after each turn of a member. */
+  /** Called after each iteration of a member. */
   onTurn: ((member: TestMember) => void) | undefined;
-  /** Called with each message that leaves a member. */
+  /** Called with each message that a member sends. */
   onPost: ((message: Message) => void) | undefined;
 
   constructor(options: ClusterOptions) {
@@ -363,7 +360,7 @@ export class TestCluster {
       this.add(letter, options.configuration ?? configurationOfLetters({ voters: options.letters }));
   }
 
-  /** Adds a member. Its log is empty behind the founding, unless `prepare` changes its disk. */
+  /** Adds a member. Its log is empty after bootstrap unless `prepare` modifies its disk. */
   add(letter: string, configuration: Configuration, prepare?: (disk: TestDisk) => void): TestMember {
     const disk = new TestDisk({ lastIncludedIndex: 0, lastIncludedTerm: 0, clockMs: 0, configuration });
     prepare?.(disk);
@@ -388,9 +385,7 @@ export class TestCluster {
     for (const member of this.members.values()) member.advance(ms);
   }
 
-  /**
-   * Delivers the oldest message that fits and returns it, or returns undefined if there is none.
-   */
+  /** Delivers and returns the oldest matching message, or returns undefined if there is none. */
   deliverOne(fits: (message: Message) => boolean = () => true): Message | undefined {
     const at = this.messages.findIndex(fits);
     if (at === -1) return undefined;
@@ -410,7 +405,7 @@ export class TestCluster {
     return before - this.messages.length;
   }
 
-  /** Gives the whole snapshot to the receiver, which installs it. */
+  /** Delivers a whole snapshot to its receiver, which installs it. */
   deliverSnapshot(at = 0): boolean {
     const [transfer] = this.snapshots.splice(at, 1);
     if (transfer === undefined) return false;
@@ -440,8 +435,8 @@ export class TestCluster {
   }
 
   /**
-   * Completes writes and reads of disks, delivers snapshots and messages, until nothing is left to
-   * do. Messages for which `cut` returns true are lost.
+   * Completes disk I/O and delivers snapshots and messages until the cluster is quiescent. Messages
+   * for which `cut` returns true are dropped.
    */
   settle(cut: (message: Message) => boolean = () => false, stepsMax = 20_000): void {
     for (let steps = 0; steps < stepsMax; steps++) {
@@ -459,13 +454,11 @@ export class TestCluster {
     assert(false, "a cluster settles");
   }
 
-  /**
-   * Makes a member the leader of all members that it can reach, by letting only its timer run out.
-   */
+  /** Makes a member the leader of all that it can reach, by letting only its timer expire. */
   elect(letter: string): TestMember {
     const { electionTimeoutMs } = this.options.timing ?? TIMING;
-    // After this time no member refuses votes because of an earlier leader, and no other member's
-    // timer has run out.
+    // After this long, no member rejects votes because of an earlier leader, and no other member's
+    // timer has expired.
     for (const member of this.members.values()) {
       member.now += electionTimeoutMs;
     }

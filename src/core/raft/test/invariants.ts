@@ -1,6 +1,6 @@
 /**
- * Checks the properties of Raft (figure 3) over a whole TestCluster after each turn. The content
- * of the test's disks decides what is durable.
+ * Checks the Raft safety properties (figure 3) across a TestCluster after each iteration.
+ * Durability is determined from the contents of the test disks.
  */
 import { assert } from "../../assert.ts";
 import type { MemberId } from "../configuration.ts";
@@ -15,12 +15,12 @@ interface Committed {
 export class Invariants {
   readonly #cluster: TestCluster;
   readonly #leaderOf: Map<number, MemberId> = new Map();
-  /** The last entry of each leader's log when it was last seen, by term. */
+  /** The last observed entry of each leader's log, by term. */
   readonly #leaderLog: Map<number, { readonly lastIndex: number; readonly lastTerm: number }> = new Map();
   /** The entries that any member has reported as committed, by index. */
   readonly #committed: Committed[] = [];
   readonly #commitIndex: Map<MemberId, number> = new Map();
-  /** The number of turns in which a member held a leader lease and the lease was right. */
+  /** Number of iterations in which a member correctly held a leader lease. */
   leases = 0;
 
   constructor(cluster: TestCluster) {
@@ -106,8 +106,8 @@ export class Invariants {
   }
 
   /**
-   * Checks that a committed entry is on the disks of a quorum. The configuration of the first
-   * member that commits the entry says what a quorum is.
+   * Checks that a committed entry is on the disks of a quorum, as defined by the configuration of
+   * the first member to commit it.
    */
   #durableOnQuorum(index: number, term: number, by: MemberId): void {
     const { configuration } = this.#cluster.member(letterOf(by)).raft;
@@ -138,8 +138,8 @@ export class Invariants {
   }
 
   /**
-   * Log Matching: if two logs have an entry with the same index and term, they are equal up to
-   * that entry (Raft 5.3). This check is slow and runs once at the end.
+   * Log Matching: if two logs have an entry with the same index and term, they are identical up to
+   * that entry (Raft 5.3). This check is slow, so it runs once at the end.
    */
   logMatching(): void {
     const members = [...this.#cluster.members.values()];

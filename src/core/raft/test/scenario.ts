@@ -1,23 +1,23 @@
 /**
- * Scenarios as text. A line that begins with "> " is a command. The lines below it are its
- * outcome. All other lines are comments. Running a scenario gives the same text with the present
- * outcome, so the test compares whole files and can write them anew.
+ * Data-driven Raft scenarios. A line that starts with "> " is a command, the lines below it are its
+ * output, and all other lines are comments. Running a scenario returns the same text with the
+ * current output, so the test can compare or regenerate whole files.
  *
  *   > member A voters=ABC [learners=D] [log=1,1,2] [term=2]
- *                                adds a member; `log` gives the terms of its entries
- *   > one-entry-an-append        stands before the members: no append carries more than one
- *   > time 100 [AB]              lets 100 ms pass, for all members or for these
- *   > elect A                    A's timer runs out when nobody refuses votes; then settles
+ *                                adds a member; `log` lists the terms of its entries
+ *   > one-entry-an-append        limits each append to one entry; must precede the members
+ *   > time 100 [AB]              advances 100 ms, for all members or the given ones
+ *   > elect A                    expires A's timer once no member rejects votes, then settles
  *   > settle [cut=C] [no=TimeoutNow]
- *                                runs until nothing is left to do; links of these members are
- *                                cut, or these messages are lost
- *   > deliver A->B               delivers all messages of one link, in order
- *   > drop [A->B]                loses messages
- *   > persist A                  A's disk completes its oldest write
+ *                                runs until quiescent, with the given members disconnected
+ *                                or the given messages dropped
+ *   > deliver A->B               delivers all messages on one connection, in order
+ *   > drop [A->B]                drops messages
+ *   > persist A                  completes A's oldest disk write
  *   > propose A text | read A 1 2 | transfer A [B] | change A voters=AB [learners=C]
  *   > crash A | restart A | suspend A 5000 | snapshot A 5
- *   > status                     shows all members
- *   > logs                       shows the terms on the disks
+ *   > status                     prints all members
+ *   > logs                       prints the terms on each disk
  */
 import { assert } from "../../assert.ts";
 import type { Configuration } from "../configuration.ts";
@@ -26,7 +26,7 @@ import { configurationOfLetters, letterOf, idOf, TestCluster, type TestMember } 
 import { Invariants } from "./invariants.ts";
 import { changeTo, diskOf } from "./stories.ts";
 
-/** Runs the commands of a scenario and returns its text with the present outcomes. */
+/** Runs a scenario's commands and returns its text with the current output. */
 export function runScenario(text: string): string {
   const run = new ScenarioRun();
   const out: string[] = [];
@@ -200,7 +200,7 @@ class ScenarioRun {
     return (message) => letterOf(message.from) === from && letterOf(message.to) === to;
   }
 
-  /** Does the same as TestCluster.settle() and records every message. */
+  /** Like TestCluster.settle(), but records every message. */
   #settle(lost: (message: Message) => boolean): void {
     for (let steps = 0; steps < 2_000; steps++) {
       let worked = false;

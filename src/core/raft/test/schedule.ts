@@ -1,8 +1,8 @@
 /**
- * A random schedule of a TestCluster, drawn from a seed. Messages are lost, repeated and
- * reordered. Disks lag, and crashes lose what no disk had. Clocks run apart, and machines are
- * suspended. There are changes of membership, transfers and snapshots. The invariants are checked
- * after each turn. At the end all faults are healed, and the cluster must make progress.
+ * Runs a seeded random schedule on a TestCluster. Messages are lost, duplicated and reordered,
+ * disks lag, crashes lose unpersisted state, clocks drift, and machines are suspended, alongside
+ * membership changes, leadership transfers and snapshots. Invariants are checked after each
+ * iteration. Finally, all faults are healed and the cluster must make progress.
  */
 import assert from "node:assert/strict";
 import type { Raft } from "../raft.ts";
@@ -24,7 +24,7 @@ export interface ScheduleOutcome {
   readonly leases: number;
 }
 
-/** How often each operation occurs in an average schedule, relative to the others. */
+/** Relative frequency of each operation in an average schedule. */
 const WEIGHTS = {
   deliver: 60,
   deliverMany: 20,
@@ -53,11 +53,11 @@ const MANDATORY: readonly Operation[] = ["deliver", "deliverMany", "persist", "r
 
 interface PendingRead {
   readonly member: TestMember;
-  /** The highest commit index of any member when the read was asked for. */
+  /** The highest commit index of any member when the read was requested. */
   readonly committed: number;
 }
 
-/** Makes all random choices of a schedule, from a seed (xorshift). */
+/** The seeded xorshift source of all random choices in a schedule. */
 class Choice {
   #word: number;
 
@@ -77,9 +77,7 @@ class Choice {
   }
 }
 
-/**
- * Runs a schedule and throws if a property is broken. `raft` replaces the shipped implementation.
- */
+/** Runs a schedule and throws if a property is violated. `raft` replaces the shipped implementation. */
 export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOutcome {
   const { voters, seed, operations } = schedule;
   const choice = new Choice(seed);
@@ -126,10 +124,10 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
   const delay = (ms: number): void => {
     const suspended = choice.below(12) === 0 ? choice.of(members) : undefined;
     for (const [i, each] of members.entries()) {
-      // A suspended machine counts no time, and its wall clock jumps.
+      // A suspended machine's monotonic clock stops, and its wall clock jumps.
       if (each === suspended) each.wallOffset += ms;
-      // The clocks run at rates that differ by less than the drift that leases allow for. In one
-      // of ten cases the member does not run at the new time yet, like a process that was stopped.
+      // Clock rates differ by less than the drift that leases allow for. One time in ten, the
+      // member does not run at the new time yet, like a stopped process.
       else if (choice.below(10) === 0) each.now += ms * (0.97 + 0.015 * i);
       else each.advance(ms * (0.97 + 0.015 * i));
     }
@@ -137,7 +135,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
 
   const operate: Record<Operation, (up: readonly TestMember[]) => void> = {
     deliver: () => {
-      // Mostly the oldest messages are delivered, so that the cluster makes progress.
+      // Favor the oldest messages so that the cluster makes progress.
       const at = choice.below(4) > 0 ? choice.below(Math.min(6, cluster.messages.length)) : choice.below(cluster.messages.length);
       const [message] = cluster.messages.splice(at, 1);
       if (message !== undefined && !cut.has(message.from + message.to)) cluster.deliver(message);
@@ -157,7 +155,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
       else cluster.messages.splice(choice.below(cluster.messages.length), 1);
     },
     cut: (up) => {
-      // Links are cut in one direction or both, and are healed again.
+      // Connections are cut in one or both directions, and later healed.
       const [from, to] = [leaderOrAny(up), choice.of(members)];
       if (choice.below(3) === 0) cut.clear();
       else if (from !== undefined && to !== undefined) {
@@ -239,7 +237,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
     },
   };
 
-  // Each schedule has its own weights: an operation that is rare in one is frequent in another.
+  // Each schedule has its own weights, so an operation that is rare in one is frequent in another.
   const names: Operation[] = [];
   for (const [name, weight] of Object.entries(WEIGHTS) as [Operation, number][]) {
     const times = MANDATORY.includes(name) ? weight : Math.round(weight * (TEMPERS[choice.below(TEMPERS.length)] as number));

@@ -1,7 +1,7 @@
 /**
- * Stories: interactions that a random schedule would take long to find, told step by step. Each
- * story throws if the given implementation breaks a promise. raft/raft.paper.test.ts runs them
- * with the shipped implementation, raft/raft.mutants.simulation.test.ts with planted bugs.
+ * Stories: scripted interactions that a random schedule would take too long to find. Each throws if
+ * the given implementation violates a guarantee. raft/raft.paper.test.ts runs them against the
+ * shipped implementation, and raft/raft.mutants.simulation.test.ts against mutants.
  */
 import assert from "node:assert/strict";
 import type { MemberRecord } from "../configuration.ts";
@@ -21,7 +21,7 @@ import { Invariants } from "./invariants.ts";
 
 export type Story = (raft?: typeof Raft) => void;
 
-/** Prepares a disk that holds entries of these terms, from index 1 on. */
+/** Prepares a disk that holds entries with the given terms, starting at index 1. */
 export function diskOf(
   terms: readonly number[],
   vote: { readonly term: number; readonly votedFor?: string },
@@ -52,10 +52,7 @@ const notAmong =
   (message: Message): boolean =>
     !letters.includes(letterOf(message.from)) || !letters.includes(letterOf(message.to));
 
-/**
- * Lets the cluster work until nothing is left to do, except that the disks of the members in
- * `stuck` complete no write.
- */
+/** Runs the cluster until it is quiescent, without completing any disk write of the members in `stuck`. */
 function settleWithoutDisks(cluster: TestCluster, stuck: string, cut: (message: Message) => boolean = () => false): void {
   for (let steps = 0; steps < 5_000; steps++) {
     let worked = false;
@@ -69,8 +66,8 @@ function settleWithoutDisks(cluster: TestCluster, stuck: string, cut: (message: 
 }
 
 /**
- * Lets enough time pass that no member refuses votes because of a leader, but not so much that a
- * timer runs out.
+ * Advances time enough that no member rejects votes because of a leader, but not enough for a timer
+ * to expire.
  */
 function lapse(cluster: TestCluster): void {
   for (const member of cluster.members.values()) member.now += 1_000;
@@ -80,12 +77,12 @@ function timeOut(member: TestMember): void {
   member.advance(Math.max(0, member.raft.nextDeadline() - member.now));
 }
 
-/** Raft 5.2: a member votes once in a term, even if it crashes in between. */
+/** Raft 5.2: a member votes once per term, even across a crash. */
 export const voteOutlivesCrash: Story = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   new Invariants(cluster);
   lapse(cluster);
-  // A campaigns, and only B hears of it. B crashes before its vote is on disk.
+  // A campaigns, and only B receives its request. B crashes before its vote is on disk.
   timeOut(cluster.member("A"));
   settleWithoutDisks(cluster, "B", involving("C"));
   cluster.member("B").crash();
@@ -96,10 +93,10 @@ export const voteOutlivesCrash: Story = (raft) => {
   cluster.settle(involving("A"));
 };
 
-/** Raft figure 8: an entry of an earlier term may be overwritten although a majority has it. */
+/** Raft figure 8: an entry from an earlier term can be overwritten even though a majority has it. */
 export const figure8: Story = (raft) => {
-  // (b) A, the paper's S1, has led term 2 and replicated index 2 to B. E has led term 3 and has
-  // another entry at that index.
+  // (b) A, the paper's S1, led term 2 and replicated index 2 to B. E led term 3 and has a different
+  // entry at that index.
   const cluster = new TestCluster({ letters: "", raft });
   const invariants = new Invariants(cluster);
   const configuration = configurationOfLetters({ voters: "ABCDE" });
@@ -109,7 +106,7 @@ export const figure8: Story = (raft) => {
   cluster.add("D", configuration, diskOf([1], { term: 3 }));
   cluster.add("E", configuration, diskOf([1, 3], { term: 3 }));
   lapse(cluster);
-  // (c) A leads term 4. It brings entry 2/2 to C, but its own entry 3/4 to nobody.
+  // (c) A leads term 4. It replicates entry 2/2 to C, but its own entry 3/4 to no follower.
   const cutD = involving("D", "E");
   timeOut(cluster.member("A"));
   for (let steps = 0; steps < 200; steps++) {
@@ -126,12 +123,10 @@ export const figure8: Story = (raft) => {
   }
   assert.equal(cluster.member("C").disk.termAt(2), 2, "2/2 is on a majority");
   assert.equal(cluster.member("A").raft.role, "leader");
-  // (d) A crashes. E is elected, because its last term is the latest among the members that are
-  // left.
+  // (d) A crashes. E is elected because its last term is the latest among the remaining members.
   cluster.member("A").crash();
   cluster.messages = [];
-  // E's own term is lower than that of the others. Its first campaign may only tell it the current
-  // term.
+  // E's current term is lower than the others', so its first campaign may only update its term.
   for (let i = 0; i < 5 && cluster.member("E").raft.role !== "leader"; i++) {
     lapse(cluster);
     timeOut(cluster.member("E"));
@@ -143,7 +138,7 @@ export const figure8: Story = (raft) => {
   invariants.logMatching();
 };
 
-/** Raft 6: while the configuration is joint, no half of it can elect a leader alone. */
+/** Raft 6: in a joint configuration, neither half can elect a leader alone. */
 export const jointElection: Story = (raft) => {
   const configuration = configurationOfLetters({ voters: "CDE", outgoing: "ABC" });
   const cluster = new TestCluster({ letters: "ABCDE", configuration, raft });
@@ -158,12 +153,12 @@ export const jointElection: Story = (raft) => {
   assert.notEqual(cluster.member("A").raft.role, "leader", "a majority of C_old alone elects nobody");
 };
 
-/** Thesis 6.4.1: a follower that restarts keeps the promise that it gave before. */
+/** Thesis 6.4.1: a restarted follower keeps its earlier promise. */
 export const restartKeepsPromise: Story = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   new Invariants(cluster);
   const a = cluster.elect("A");
-  // C receives nothing any more, and its timer is about to run out. B still confirms A's rounds.
+  // C no longer receives anything, and its timer is about to expire. B still confirms A's rounds.
   for (let i = 0; i < 11; i++) {
     cluster.advance(100);
     cluster.settle(involving("C"));
@@ -184,7 +179,7 @@ export const restartKeepsPromise: Story = (raft) => {
   a.turn();
 };
 
-/** Lets time pass for all members until this member's timer runs out, but no more than `ms`. */
+/** Advances all clocks until this member's timer expires, but by at most `ms`. */
 function timeOutWithin(cluster: TestCluster, letter: string, ms: number): void {
   const member = cluster.member(letter);
   const wait = Math.min(ms, Math.max(0, member.raft.nextDeadline() - member.now));
@@ -193,8 +188,8 @@ function timeOutWithin(cluster: TestCluster, letter: string, ms: number): void {
 }
 
 /**
- * Thesis 6.4.1: a suspended machine counts no time. A round that was confirmed before the
- * suspension proves nothing after it.
+ * Thesis 6.4.1: a suspended machine's clock stops, so a round confirmed before the suspend proves
+ * nothing after it.
  */
 export const suspensionEndsLease: Story = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
@@ -203,7 +198,7 @@ export const suspensionEndsLease: Story = (raft) => {
   cluster.advance(100);
   cluster.settle();
   assert.ok(a.raft.leaseUntil() > a.now, "a confirmed leader has a lease");
-  // A is suspended. Meanwhile the others elect B and commit an entry.
+  // While A is suspended, the others elect B and commit an entry.
   a.wallOffset += 5_000;
   for (const letter of "BC") cluster.member(letter).now += 1_000;
   timeOut(cluster.member("B"));
@@ -211,18 +206,18 @@ export const suspensionEndsLease: Story = (raft) => {
   cluster.member("B").propose("x");
   cluster.settle(involving("A"));
   assert.equal(cluster.member("B").raft.role, "leader");
-  // A wakes up.
+  // A resumes.
   a.begin();
   a.turn();
 };
 
-/** Thesis 6.4.1: the lease begins when the round was sent, not when its last answer came in. */
+/** Thesis 6.4.1: the lease starts when the round was sent, not when its last reply arrived. */
 export const leaseFromSendTime: Story = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   new Invariants(cluster);
   const a = cluster.elect("A");
   cluster.settle();
-  // B confirms a round, but its answer takes 900 ms to arrive.
+  // B confirms a round, but its reply takes 900 ms to arrive.
   cluster.advance(100);
   const sentAt = a.now;
   cluster.drop(involving("C"));
@@ -236,7 +231,7 @@ export const leaseFromSendTime: Story = (raft) => {
   assert.ok(a.raft.leaseUntil() <= sentAt + 900, `a lease until ${a.raft.leaseUntil()} of a round sent at ${sentAt}`);
 };
 
-/** Raft 6: a configuration whose entry was truncated is no longer in force. */
+/** Raft 6: a configuration whose entry was truncated is no longer in effect. */
 export const configurationRollsBack: Story = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
   new Invariants(cluster);
@@ -271,7 +266,7 @@ export const lateCompletion: Story = (raft) => {
   append("B", 2, 0, 0, [1, 2]);
   append("C", 3, 1, 1, [3]);
   append("B", 4, 1, 1, [2]);
-  // Three writes are under way. The first ends with an entry (2, term 2), and so does the last.
+  // Three writes are in flight. The first and the last both end with an entry at index 2, term 2.
   assert.equal(a.disk.queue.length, 3);
   a.persist();
   assert.equal(a.raft.persistedIndex, 1, "the second write will remove the entry of the first");
@@ -309,8 +304,8 @@ export const acknowledgesWhatIsCovered: Story = (raft) => {
 };
 
 /**
- * Thesis 6.4: only a round that was sent after a read came in shows that the leader still leads.
- * All reads of a turn share one round.
+ * Thesis 6.4: only a round sent after a read arrives proves that the leader is still leader. All
+ * reads of an iteration share one round.
  */
 export const readNeedsItsOwnRound: Story = (raft) => {
   const cluster = new TestCluster({ letters: "ABC", raft });
@@ -338,7 +333,7 @@ export const readNeedsItsOwnRound: Story = (raft) => {
   assert.equal(rounds, 1);
 };
 
-/** Thesis 4.2.2: a member that C_new leaves out can be needed until C_new is committed. */
+/** Thesis 4.2.2: a member excluded from C_new may be needed until C_new is committed. */
 export const leftOutStillCampaigns: Story = (raft) => {
   const cluster = new TestCluster({ letters: "AB", configuration: configurationOfLetters({ voters: "A" }), raft });
   new Invariants(cluster);

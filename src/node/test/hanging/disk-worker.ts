@@ -1,7 +1,7 @@
 /**
- * This is the engine's own disk worker, on a disk that can hang in the operating system, where no
- * thread can be ended. The test makes a pipe at DIRECTORY.hang. The next sync opens the pipe, and
- * waits until somebody opens its other end.
+ * The engine's disk worker on a disk that can hang in the kernel, where a thread cannot be
+ * terminated. The test creates a FIFO at DIRECTORY.hang, and the next sync blocks opening it until
+ * the other end is opened.
  */
 import fs from "node:fs";
 import { syncBuiltinESMExports } from "node:module";

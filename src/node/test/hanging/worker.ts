@@ -1,2 +1,2 @@
-/** This is the engine's own worker. It finds the disk worker beside it, which can hang. */
+/** The engine's regular worker, placed here so that it finds the hanging disk worker next to it. */
 import "../../threads/worker.ts";

@@ -1,6 +1,6 @@
 /**
- * A simple record store, as a user might write one. It has all records in one JSON file, and
- * writes the whole file at each sync, so it is slow.
+ * A simple record store, as a user might write one. It keeps all records in one JSON file and
+ * rewrites it on every sync, so it is slow.
  */
 import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,18 +1,18 @@
 /**
- * A state machine for tests. It keeps the texts of its commands in order, and answers how many
- * there are. Options and some commands make it misbehave.
+ * A test state machine that records its commands' text in order and responds with their count.
+ * Options and certain commands make it misbehave.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command, OpenStateMachine, StateMachine } from "../../context/state-machine.ts";
 
 export interface TallyOptions {
-  /** A fault of restore(), which otherwise restores the snapshot. */
+  /** A fault to inject into restore(). */
   readonly restore?: "throws" | "stops early";
-  /** A fault of snapshot(), which otherwise returns an image. */
+  /** A fault to inject into snapshot(). */
   readonly snapshot?: "throws" | "throws later" | "gives text";
-  /** If this is true, snapshot() returns an asynchronous iterator. */
+  /** Whether snapshot() returns an async iterator. */
   readonly isAsync?: boolean;
-  /** The time that restore() waits before it asks for the first piece. */
+  /** How long restore() waits before requesting the first chunk. */
   readonly restoreMs?: number;
 }
 
@@ -42,7 +42,7 @@ export class TallyMachine implements StateMachine {
       if (text === "throw") throw new Error("told to throw");
       if (text.startsWith("spin ")) spin(Number(text.slice(5)));
       this.texts.push(text);
-      bytes.fill(0); // A machine may change its commands. Other members must not see that.
+      bytes.fill(0); // A state machine may mutate its commands. Other members must not see that.
       const answer: TallyAnswer = { count: this.texts.length, index, term, atMs: proposedAtMs };
       return encoder.encode(JSON.stringify(answer));
     });

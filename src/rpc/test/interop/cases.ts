@@ -1,8 +1,8 @@
-/** The cases of gRPC's interoperability tests, for any client and any server. */
+/** gRPC's interoperability test cases, for any client and server. */
 import assert from "node:assert/strict";
 import { InteropError, numberAt, numbers, type InteropClient } from "./peer.ts";
 
-/** A case. `client` may compress its requests. */
+/** A test case. `client` may compress its requests. */
 export interface InteropCase {
   readonly name: string;
   readonly run: (client: InteropClient) => Promise<void>;
@@ -16,9 +16,8 @@ async function cancellations(client: InteropClient): Promise<number> {
 }
 
 /**
- * Checks that the peer counts the cancellations that its handlers see. It may miss one that
- * arrives before its handler runs, or while its iterator ends. So at least one of five must be
- * counted.
+ * Checks that the peer counts the cancellations that its handlers see. It may miss one that arrives
+ * before the handler runs or while its iterator is ending, so one out of five attempts suffices.
  */
 async function cancellationIsSeen(client: InteropClient, cancelOne: () => Promise<void>): Promise<void> {
   for (let attempt = 0; attempt < 5; attempt++) {
@@ -65,7 +64,7 @@ export const CASES: readonly InteropCase[] = [
     },
   },
   {
-    name: "many calls at the same time",
+    name: "many concurrent calls",
     run: async (client) => {
       const requests = Array.from({ length: 300 }, (_, i) => Buffer.from(`request ${i} ${"x".repeat(i)}`));
       const answers = await Promise.all(requests.map((request) => client.unary("Unary", request)));
@@ -129,7 +128,7 @@ export const CASES: readonly InteropCase[] = [
       await cancellationIsSeen(client, async () => {
         const controller = new AbortController();
         const call = client.unary("Sleep", new Uint8Array(0), { signal: controller.signal });
-        // A later call on the same connection was answered, so the first one has arrived.
+        // A later call on the same connection got a response, so the first one has arrived.
         await cancellations(client);
         controller.abort();
         await assert.rejects(call, isCode(CANCELLED));

@@ -1,4 +1,4 @@
-/** The implementation @connectrpc/connect-node, with gRPC as its protocol. */
+/** Interop adapter for @connectrpc/connect-node, using the gRPC protocol. */
 import { createServer, type Http2Server, type ServerHttp2Session } from "node:http2";
 import type { AddressInfo } from "node:net";
 import { create, createFileRegistry, type DescService } from "@bufbuild/protobuf";
@@ -117,7 +117,7 @@ function localName(method: string): string {
   return method[0]!.toLowerCase() + method.slice(1);
 }
 
-/** The client and the server of Connect. */
+/** Connect's client and server. */
 export const connectNode: Implementation = {
   name: "@connectrpc/connect-node",
   startServer: async () => {
@@ -156,7 +156,7 @@ export const connectNode: Implementation = {
       compressMinBytes: 0,
       ...(compress ? { sendCompression: compressionGzip } : {}),
     });
-    // The service is made at run time, so its methods have no types.
+    // The service is built at runtime, so its methods are untyped.
     const client = createClient(service, transport) as unknown as Record<
       string,
       (request: unknown, settings: CallSettings) => unknown

@@ -1,4 +1,4 @@
-/** The implementation @grpc/grpc-js. */
+/** Interop adapter for @grpc/grpc-js. */
 import * as grpc from "@grpc/grpc-js";
 import { decodeBytesValue, encodeBytesValue } from "../methods.ts";
 import {
@@ -100,7 +100,7 @@ function asInterop(error: grpc.ServiceError): InteropError {
   return new InteropError(error.code, error.details);
 }
 
-/** `write` is absent if only the responses are a stream. */
+/** `write` is absent for server-streaming calls. */
 interface Readable {
   on(event: "data", listener: (message: Uint8Array) => void): unknown;
   on(event: "end", listener: () => void): unknown;
@@ -123,7 +123,7 @@ function duplexOf(call: Readable): InteropDuplex {
   };
 }
 
-/** The client and the server of @grpc/grpc-js. */
+/** The @grpc/grpc-js client and server. */
 export const grpcJs: Implementation = {
   name: "@grpc/grpc-js",
   startServer: async () => {

@@ -1,4 +1,4 @@
-/** A very simple gRPC client and server on node:http2, to compare with. */
+/** A minimal gRPC client and server on node:http2, for comparison. */
 import * as http2 from "node:http2";
 import type { AddressInfo } from "node:net";
 import { gunzipSync, gzipSync } from "node:zlib";
@@ -39,7 +39,7 @@ function text(value: string | readonly string[] | undefined): string | undefined
   return typeof value === "string" ? value : value?.[0];
 }
 
-/** Is added to each head and to all trailers. */
+/** Added to all response headers and trailers. */
 const METADATA = { "x-text": "any", "x-bytes-bin": "qwD/" };
 
 class Handling {
@@ -84,7 +84,7 @@ class Handling {
   }
 }
 
-/** The client and the server on node:http2. */
+/** The node:http2 client and server. */
 export const nodeHttp2: Implementation = {
   name: "node:http2",
   startServer: async () => {

@@ -1,4 +1,4 @@
-/** The implementation of this package. */
+/** Interop adapter for this package. */
 import { RpcClient } from "../../grpc/client.ts";
 import type { ClientCall } from "../../grpc/client-call.ts";
 import type { RpcCallOptions } from "../../grpc/call-options.ts";
@@ -62,7 +62,7 @@ export const ours: Implementation = {
       const [count, size] = [numberAt(request, 0), numberAt(request, 1)];
       for (let i = 0; i < count; i++) if (!call.send(new Uint8Array(size).fill(i & 0xff))) await call.writable();
     });
-    // On the wire, a method whose requests alone are a stream differs in nothing else.
+    // On the wire, client streaming is indistinguishable from bidirectional streaming.
     server.add(interopMethod("ClientStream", "bidi"), async (call) => {
       let bytes = 0;
       for await (const message of call) bytes += message.length;

@@ -4,31 +4,31 @@
  */
 import type { MethodKind } from "../../grpc/method.ts";
 
-/** The methods of the service test.Interop, and what each of them does. */
+/** The methods of the test.Interop service. */
 export const METHODS: Readonly<Record<string, MethodKind | "clientStream">> = {
-  /** Returns the request. Other implementations add metadata to the head and to the trailers. */
+  /** Echoes the request. Other implementations add metadata to the headers and trailers. */
   Unary: "unary",
-  /** Returns the metadata `x-text` of the request. Only our server has it. */
+  /** Returns the request's `x-text` metadata. Only our server implements it. */
   Header: "unary",
-  /** Returns as many bytes as the number in the request says. */
+  /** Returns the requested number of bytes. */
   Sized: "unary",
-  /** Fails with the code in the first byte and the message in the others. */
+  /** Fails with the code in the first byte and the message in the rest. */
   Fail: "unary",
-  /** Never answers. Counts its cancellations. */
+  /** Never responds. Counts its cancellations. */
   Sleep: "unary",
-  /** Returns the request after 30 ms. */
+  /** Echoes the request after 30 ms. */
   Slow: "unary",
-  /** Returns how many calls were cancelled. */
+  /** Returns the number of canceled calls. */
   Cancellations: "unary",
-  /** Sends as many messages as the first number says. The second number is their length. */
+  /** Streams messages. The request gives their count, then their length. */
   ServerStream: "serverStream",
-  /** Returns the sum of the lengths of all requests. */
+  /** Returns the total length of all requests. */
   ClientStream: "clientStream",
-  /** Returns each request as a response. Counts its cancellations. */
+  /** Echoes each request. Counts its cancellations. */
   Bidi: "bidi",
 };
 
-/** The options of a call. */
+/** Per-call options. */
 export interface InteropOptions {
   readonly timeoutMs?: number;
   /** Our client sends none. */
@@ -36,7 +36,7 @@ export interface InteropOptions {
   readonly signal?: AbortSignal;
 }
 
-/** A call with a stream of responses, and perhaps a stream of requests. */
+/** A call with a response stream and, optionally, a request stream. */
 export interface InteropDuplex {
   send(message: Uint8Array): void;
   end(): void;
@@ -54,15 +54,15 @@ export interface InteropClient {
   close(): Promise<void>;
 }
 
-/** A server of test.Interop on a free port. */
+/** A test.Interop server on a free port. */
 export interface InteropServer {
   readonly port: number;
-  /** Accepts no further calls and lets the open ones finish. */
+  /** Stops accepting calls and lets open ones finish. */
   drain(): Promise<void>;
   close(): Promise<void>;
 }
 
-/** An implementation of gRPC. */
+/** A gRPC implementation. */
 export interface Implementation {
   readonly name: string;
   readonly startServer?: () => Promise<InteropServer>;
@@ -80,24 +80,24 @@ export class InteropError extends Error {
   }
 }
 
-/** Encodes numbers as the bytes of a request. */
+/** Encodes numbers as a request. */
 export function numbers(...values: number[]): Uint8Array {
   const bytes = Buffer.alloc(values.length * 4);
   for (const [i, value] of values.entries()) bytes.writeUInt32BE(value, i * 4);
   return bytes;
 }
 
-/** Returns the number at this position of such bytes. */
+/** Decodes the number at `index` from such a request. */
 export function numberAt(bytes: Uint8Array, index: number): number {
   return Buffer.from(bytes).readUInt32BE(index * 4);
 }
 
-/** A queue between callbacks and a reader that awaits. */
+/** A queue from callbacks to an async reader. */
 export class Mailbox {
   readonly #items: (Uint8Array | undefined | Error)[] = [];
   #wake: (() => void) | undefined;
 
-  /** Adds an item. undefined stands for the end. */
+  /** Adds an item. undefined marks the end. */
   put(item: Uint8Array | undefined | Error): void {
     this.#items.push(item);
     this.#wake?.();
@@ -106,7 +106,7 @@ export class Mailbox {
   async next(): Promise<Uint8Array | undefined> {
     while (this.#items.length === 0) await new Promise<void>((resolve) => (this.#wake = resolve));
     const item = this.#items[0];
-    // The end stays in the queue, so that every later call returns it again.
+    // The end marker stays queued so that every later call returns it too.
     if (item instanceof Uint8Array) this.#items.shift();
     if (item instanceof Error) throw item;
     return item;

@@ -1,4 +1,4 @@
-/** Sets up users, roles and keys through etcd's API, so that it works with any server. */
+/** Sets up users, roles and keys through etcd's API, so it works with any server. */
 import assert from "node:assert/strict";
 import { bytes } from "../wire.ts";
 import { OK } from "./outcomes.ts";
@@ -8,15 +8,15 @@ export const READ = 0;
 export const WRITE = 1;
 export const READ_WRITE = 2;
 
-/** The type of a permission, its key, and the end of its interval if it has one. */
+/** A permission's type, key and optional range end. */
 export type Right = readonly [type: number, key: string, end?: string];
 
 export const passwordOf = (user: string): string => `password of ${user}`;
 
-/** Returns the id of a lease or a member for a small number. */
+/** Converts a small number to a lease or member ID. */
 export const idOf = (number: number): string => number.toString(16).padStart(16, "0");
 
-/** Returns the fields that name a key or an interval in a request. */
+/** Returns the request fields for a key or range. */
 export function keys(key: string, end = ""): { readonly key: Uint8Array; readonly range_end: Uint8Array } {
   return { key: bytes(key), range_end: bytes(end) };
 }
@@ -25,7 +25,7 @@ export function grant(role: string, [permType, key, end]: Right): Call {
   return call("Auth.RoleGrantPermission", { name: role, perm: { permType, ...keys(key, end) } });
 }
 
-/** The accounts of one server, with the latest token of each user. */
+/** One server's users and roles, with each user's latest token. */
 export class ServerAccounts {
   readonly ways: Ways;
   readonly tokens: Map<string, string> = new Map();
@@ -34,20 +34,20 @@ export class ServerAccounts {
     this.ways = ways;
   }
 
-  /** Makes a call with the token of a user. A name that has not logged in sends none. */
+  /** Makes a call with a user's token, or with none if the user has not authenticated. */
   ask<Name extends RpcName>(user: string, asked: Call<Name>, timeoutMs?: number): Promise<Answer<ResponseOf<Name>>> {
     const token = this.tokens.get(user);
     return this.ways.grpc(asked, token === undefined ? [] : ["token", token], timeoutMs);
   }
 
-  /** Makes a call as root, and throws unless it succeeds. */
+  /** Makes a call as root and throws unless it succeeds. */
   async must<Name extends RpcName>(asked: Call<Name>): Promise<ResponseOf<Name>> {
     const answer = await this.ask("root", asked);
     assert.equal(answer.outcome, OK, `${asked.name}: ${answer.outcome}`);
     return answer.messages[0]!;
   }
 
-  /** Adds a user. If there are rights, it gets them through a role with its own name. */
+  /** Adds a user, granting any permissions through a role of the same name. */
   async addUser(name: string, ...rights: readonly Right[]): Promise<void> {
     await this.must(call("Auth.UserAdd", { name, password: passwordOf(name) }));
     if (rights.length > 0) await this.addRole(name, name, ...rights);
@@ -59,7 +59,7 @@ export class ServerAccounts {
     await this.must(call("Auth.UserGrantRole", { user, role }));
   }
 
-  /** Adds root, turns auth on, and logs in root and these users. */
+  /** Adds root, enables auth, and authenticates root and the given users. */
   async enable(...users: readonly string[]): Promise<void> {
     await this.addUser("root");
     await this.addRole("root", "root");

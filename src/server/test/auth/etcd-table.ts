@@ -1,7 +1,6 @@
 /**
- * Lists what etcd 3.7 answers to each call, for each kind of user. The rows are asked in order on
- * one server, and each row from left to right. So a lease that one user has revoked is gone for
- * the next.
+ * etcd 3.7's response to each call for each kind of user. The rows run in order on one server, each
+ * from left to right, so a lease that one user revokes is gone for the next.
  */
 import { bytes } from "../wire.ts";
 import { idOf, keys, READ, READ_WRITE, WRITE, type ServerAccounts } from "./accounts.ts";
@@ -15,15 +14,13 @@ type Cells = readonly [nobody: string, plain: string, u: string, w: string, root
 export interface TableRow {
   readonly asked: Call;
   readonly cells: Cells;
-  /** Returns what is added to "OK" from a response. */
+  /** Extracts the detail to append to "OK" from a response. */
   readonly seen?: (response: any) => unknown;
-  /**
-   * Says what root gets from this server instead, and how the documentation names the difference.
-   */
+  /** What root gets from this server instead, and how the documentation describes the difference. */
   readonly ours?: readonly [outcome: string, told: string];
 }
 
-/** Makes the users, keys and leases with which the table begins. */
+/** Creates the users, keys and leases that the table starts with. */
 export async function prepareTable(accounts: ServerAccounts): Promise<void> {
   await accounts.addLeases(1, 2, 3, 9);
   await Promise.all([accounts.put("a"), accounts.put("b"), accounts.put("b1", 1), accounts.put("c"), accounts.put("z1", 2)]);
@@ -161,11 +158,11 @@ export const TABLE: readonly TableRow[] = [
   recipe(lock("b/l"), uAndRoot("OK b/l/9"), lockKey),
   recipe(call("Lock.Unlock", { key: bytes("b/l/9") }), uAndRoot()),
   recipe(lock("z"), root("OK z/9"), lockKey),
-  // Root may ask for this lock, but u holds it by then.
+  // Root may request this lock, but u holds it by then.
   recipe(lock("b/m", 0), [NO_USER, DENIED, OK, DENIED, "DEADLINE_EXCEEDED"]),
   recipe(call("Election.Leader", { name: bytes("b/e") }), uAndRoot("UNKNOWN election: no leader")),
   recipe(call("Election.Leader", { name: bytes("z") }), root()),
-  // The lease holds z/9 now, so u may not use it any more.
+  // The lease now holds z/9, so u may no longer use it.
   recipe(campaign("b/e"), root()),
   recipe(campaign("z"), root()),
 
@@ -176,6 +173,6 @@ export const TABLE: readonly TableRow[] = [
   watch(keys("z"), root()),
   watch(keys("", "\0"), root()),
 
-  // This row is the last, because it ends the token of "plain".
+  // This row must be last because it invalidates the token of "plain".
   row(call("Auth.UserChangePassword", { name: "plain", password: "new" }), root()),
 ];

@@ -1,7 +1,7 @@
 /**
- * At least one case for each kind of request of the protocol of connect(), and for each command that
- * a write can hold. A new kind or command must be added here, or this file does not compile. The
- * requests are packed by hand, because a client that means harm does not use connect().
+ * At least one case for each request kind in the connect() protocol and each command that a write
+ * can contain. This file does not compile until a new kind or command is added here. Requests are
+ * packed by hand, because an attacker would not use connect().
  */
 import { unpackAnswer, type RemoteAnswer } from "../../../api/remote/protocol.ts";
 import type { PROTO_MESSAGES } from "../../../api/schema/tables.ts";
@@ -31,7 +31,7 @@ type Cases<Name extends string> = Readonly<Record<Name, readonly [Case, ...Case[
 const key = bytes(KEY);
 const PREFIX = { start: bytes("s/"), end: bytes("s0") };
 const EVERYTHING = { start: bytes("\0"), end: undefined };
-/** The place of the operation in the header of a command. */
+/** Offset of the operation in a command header. */
 const OP_AT = 4;
 const STRANGER = idOf(5);
 const reveals = { reveals: true };
@@ -62,7 +62,10 @@ function write(add: (batch: CommandBatch) => void): Request {
   return { write: { commands: batch.finish().subarray(BATCH_PREFIX_BYTES) } };
 }
 
-/** Returns the command with which a leader refuses a write for lack of space. No batch makes one. */
+/**
+ * Returns the command that a leader uses to reject a write for lack of space. The batch builder
+ * cannot create one.
+ */
 function noSpace(): Request {
   const request = write((batch) => batch.txn(new Uint8Array(NO_SPACE_BYTES)));
   request.write!.commands![OP_AT] = OP_NO_SPACE;
@@ -102,7 +105,7 @@ const COMMANDS: Cases<keyof typeof command & `OP_${string}`> = {
   OP_SESSION_OPEN: [
     [
       "any user",
-      // A client's session is opened by the command at this place of its batch.
+      // A client's session is opened by the command at this position in its batch.
       write((batch) => {
         for (let place = 0; place < CLIENT_SESSION_PLACE; place++) batch.renewLeases([EMPTY]);
         batch.openSession({ window: 16, lifeMs: 60_000 });
@@ -170,7 +173,7 @@ const REQUESTS: Cases<Exclude<RequestKind, "write">> = {
   ],
 };
 
-/** Returns the outcome that an answer tells, or undefined if more must come. */
+/** Returns the outcome that a response indicates, or undefined if more responses are needed. */
 function outcomeOf(answer: RemoteAnswer): string | undefined {
   if (answer.kind === "failed")
     return answer.error.code === "PERMISSION_DENIED" ? DENIED : `${answer.error.code} ${answer.error.message}`;

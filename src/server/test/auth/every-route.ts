@@ -1,4 +1,4 @@
-/** At least one request for each route of plain HTTP (http/routes.ts), with what it needs. */
+/** At least one request for each HTTP route (http/routes.ts), with its required permissions. */
 import { request as httpRequest, type IncomingMessage } from "node:http";
 import { until } from "../../../host/test/until.ts";
 import type { HttpCall } from "../../http/http-call.ts";
@@ -64,7 +64,7 @@ export function routeAttempts(server: PlantedServer): readonly Attempt[] {
   }));
 }
 
-/** Returns the routes that no case reaches. The server takes the first route that fits. */
+/** Returns the routes that no case reaches. The server uses the first matching route. */
 export function routesWithoutCase({ server }: PlantedServer): readonly string[] {
   const { table } = routesOf(server);
   const reached = CASES.map(([, request]) => {

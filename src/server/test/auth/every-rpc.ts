@@ -1,7 +1,7 @@
 /**
- * At least one request for each RPC of the schema, with what it needs. An RPC that is added to the
- * schema must be added here, or this file does not compile. It is written apart from the server's
- * own table of rules, so that a mistake in that table shows.
+ * At least one request for each RPC in the schema, with its required permissions. This file does
+ * not compile until a new RPC is added here. It is maintained separately from the server's rule
+ * table so that it catches mistakes in that table.
  */
 import { bytes } from "../wire.ts";
 import { grant, idOf, keys, passwordOf, READ } from "./accounts.ts";
@@ -14,7 +14,7 @@ type Case<Name extends RpcName> = readonly [
   request: RequestOf<Name>,
   more?: Omit<Expectation, "needs">,
 ];
-/** The protocol of connect() has a table of its own, in every-remote-request.ts. */
+/** The connect() protocol has its own table, in every-remote-request.ts. */
 type Cases = { readonly [Name in Exclude<RpcName, "Remote.Calls">]: readonly [Case<Name>, ...Case<Name>[]] };
 
 const key = bytes(KEY);
@@ -25,7 +25,7 @@ const STRANGER = idOf(5);
 const reveals = { reveals: true };
 const revealsAndChanges = { ...reveals, ...replant };
 const noMember = { served: "NOT_FOUND etcdserver: member not found" };
-/** The revision is wrong, so that the leader stays. */
+/** The revision is deliberately wrong, so that the leader stays. */
 const LEADER = { name: ELECTION, key: bytes("s/e/2"), lease: CANDIDATE, rev: 1 };
 
 function undoneBy(...calls: readonly Call[]): Pick<Expectation, "undo"> {

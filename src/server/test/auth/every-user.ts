@@ -1,6 +1,6 @@
 /**
- * Tries a request as every kind of user, on a server in which secrets are planted. Whoever must be
- * refused gets the right refusal, changes nothing and sees no secret. Everybody else is served.
+ * Tries a request as every kind of user on a server with planted secrets. Unauthorized users must
+ * get the right rejection, change nothing and see no secret. All others must be served.
  */
 import assert from "node:assert/strict";
 import { until } from "../../../host/test/until.ts";
@@ -12,16 +12,16 @@ import { BAD_TOKEN, DENIED, NO_USER, OK } from "./outcomes.ts";
 import { call, Ways } from "./ways.ts";
 
 /**
- * "nobody" sends no token. "stale" is an administrator whose token is from before a change of its
- * password. "plain" has no role, and "other" has all rights on another prefix. The next three may
- * read, write, or do both under "s/".
+ * "nobody" sends no token. "stale" is an administrator whose token predates a password change.
+ * "plain" has no role, and "other" has full permissions on another prefix. The next three may read,
+ * write, or do both under "s/".
  */
 const USERS = ["nobody", "junk", "stale", "plain", "other", "reader", "writer", "both", "root"] as const;
 type User = (typeof USERS)[number];
 
 type Needs = "nothing" | "no bad token" | "any user" | "read" | "write" | "read and write" | "to be the reader" | "root";
 
-/** The users who are served, by what a request needs. */
+/** The users who are served, by required permission. */
 const SERVED: Readonly<Record<Needs, readonly User[]>> = {
   nothing: USERS,
   "no bad token": ["nobody", ...USERS.slice(3)],
@@ -33,41 +33,41 @@ const SERVED: Readonly<Record<Needs, readonly User[]>> = {
   root: ["root"],
 };
 
-/** No request names a secret, so no answer can repeat one. */
+/** No request mentions a secret, so no response can merely echo one. */
 const SECRETS = { key: "hidden-key", value: "hidden-value", account: "hidden-account" } as const;
-/** This key has the secret value, and the lease `HELD`. So has the secret key beside it. */
+/** This key has the secret value and the lease `HELD`, as does the secret key next to it. */
 export const KEY = "s/k";
 export const HELD: string = idOf(1);
-/** The candidate with this lease leads the election "s/e". It has proclaimed the secret value. */
+/** The candidate with this lease leads the election "s/e" and has proclaimed the secret value. */
 export const CANDIDATE: string = idOf(2);
-/** This lease has no keys. */
+/** A lease with no keys. */
 export const EMPTY: string = idOf(3);
 
-/** Says what a request needs, and what it does when it is served. */
+/** A request's required permissions, and its behavior when served. */
 export interface Expectation {
   readonly needs: Needs;
-  /** The outcome for those who are served. Default: OK. */
+  /** The outcome for authorized users. Default: OK. */
   readonly served?: string | RegExp;
-  /** The answer has a secret. This proves that the search for secrets would find one. */
+  /** Whether the response contains a secret, which proves that the secret search works. */
   readonly reveals?: boolean;
-  /** The stream says nothing until its key is written. */
+  /** Whether the stream is silent until its key is written. */
   readonly waitsForEvent?: boolean;
-  /** Restores what the request has changed. */
+  /** Reverts the request's changes. */
   readonly undo?: (server: PlantedServer) => Promise<unknown>;
 }
 
-/** An answer of any protocol. That of a stream can still grow. */
+/** A response in any protocol. A stream's response may still grow. */
 export interface Reply {
   readonly outcome: string;
   shows(secret: string): boolean;
   close(): void;
 }
 
-/** A request that is ready to be sent in one way. */
+/** A request that is ready to send over one transport. */
 export interface Attempt extends Expectation {
   readonly name: string;
   readonly send: (token: string | undefined) => Promise<Reply>;
-  /** Returns the form that one of etcd's refusals has in this protocol. Default: the same. */
+  /** Translates an etcd rejection to this protocol's form. Default: unchanged. */
   readonly refusal?: (outcome: string) => string;
 }
 
@@ -107,16 +107,16 @@ export class PlantedServer extends ServerAccounts {
     this.tokens.set("junk", "junk");
   }
 
-  /** Writes the secrets and makes the leases, also if they are there. */
+  /** Writes the secrets and grants the leases, even if they already exist. */
   async plant(): Promise<void> {
     await Promise.all([HELD, CANDIDATE, EMPTY].map((ID) => this.ask("root", call("Lease.LeaseGrant", { ID, TTL: 600 }))));
     await Promise.all([KEY, `s/${SECRETS.key}`].map((key) => this.put(key, 1, SECRETS.value)));
     await this.must(call("Election.Campaign", { name: bytes("s/e"), lease: CANDIDATE, value: bytes(SECRETS.value) }));
-    // A repeated campaign writes nothing, but those who observe must get an event.
+    // A repeated campaign writes nothing, but observers must get an event.
     await this.put("s/e/2", 2, SECRETS.value);
   }
 
-  /** Returns all that a request can change. */
+  /** Returns all state that a request could change. */
   async #state(): Promise<unknown> {
     const [data, first, auth, leases, members] = await Promise.all([
       this.must(call("KV.Range", keys("\0", "\0"))),
@@ -128,7 +128,7 @@ export class PlantedServer extends ServerAccounts {
     return [data.header!.revision, data.kvs, first.outcome, auth.enabled, auth.authRevision, leases.leases, members.members];
   }
 
-  /** Makes each attempt as each user, and throws with a list of all that was wrong. */
+  /** Makes each attempt as each user, and throws with a list of all failures. */
   async tryAll(attempts: readonly Attempt[]): Promise<void> {
     const wrong = [...(await this.#tryRefused(attempts)), ...(await this.#tryServed(attempts))];
     assert.ok(wrong.length === 0, wrong.join("\n"));
@@ -149,7 +149,7 @@ export class PlantedServer extends ServerAccounts {
       await Promise.all(tried);
       assert.deepEqual(await this.#state(), before, `${name} has changed something\n${wrong.join("\n")}`);
     }
-    // A stream that was refused may still be open. It must not learn of new writes either.
+    // A rejected stream may still be open, and must not see new writes either.
     await this.plant();
     await this.#state();
     for (const [name, reply] of replies) {
@@ -185,5 +185,5 @@ function showsSecret(reply: Reply): boolean {
   return Object.values(SECRETS).some((secret) => reply.shows(secret));
 }
 
-/** The `undo` of a request that changes a planted key or lease. */
+/** The `undo` for a request that changes a planted key or lease. */
 export const replant = { undo: (server: PlantedServer): Promise<void> => server.plant() } as const;

@@ -1,4 +1,4 @@
-/** The outcomes of calls that tests about users expect, as `Answer.outcome` writes them. */
+/** Expected call outcomes for auth tests, in the format of `Answer.outcome`. */
 
 export const OK = "OK";
 export const NO_USER = "INVALID_ARGUMENT etcdserver: user name is empty";
@@ -8,12 +8,12 @@ export const DENIED = "PERMISSION_DENIED etcdserver: permission denied";
 export const invalid = (text: string): string => `INVALID_ARGUMENT etcdserver: ${text}`;
 export const failed = (text: string): string => `FAILED_PRECONDITION etcdserver: ${text}`;
 
-/** Returns an error as the services for locks and elections give it. They lose its code. */
+/** Returns an error as the lock and election services report it, without its code. */
 export function unknown(outcome: string): string {
   return outcome.replace(/^[A-Z_]+ (?=etcdserver)/, "UNKNOWN ");
 }
 
-/** Returns an error as a stream of watches gives it. Go writes the name of the code in its way. */
+/** Returns an error as a watch stream reports it, with Go's spelling of the code name. */
 export function inBand(outcome: string): string {
   const [, code, text] = /^([A-Z_]+) (etcdserver.*)$/.exec(outcome) ?? [];
   if (code === undefined) return outcome;

@@ -1,6 +1,6 @@
 /**
- * Runs a scene against this server. The interop tier also runs it against etcd 3.7, which proves
- * that the scene expects what etcd does.
+ * Runs a scenario against this server. The interop tier also runs it against etcd 3.7 to validate
+ * its expectations.
  */
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -13,7 +13,7 @@ import { Ways, type Call, type ClientTls } from "./ways.ts";
 
 const DOCUMENT = readFileSync(new URL("../../../../docs/compatibility.md", import.meta.url), "utf8").replaceAll(/\s+/g, " ");
 
-/** One server, and the expectations that it has missed. They are all reported at the end. */
+/** One server and its failed expectations, which are all reported at the end. */
 export class Scene extends ServerAccounts {
   readonly missed: string[] = [];
   readonly servers: Servers;
@@ -27,7 +27,10 @@ export class Scene extends ServerAccounts {
     this.isOurs = isOurs;
   }
 
-  /** Returns what this server must do. `told` is how docs/compatibility.md names the difference. */
+  /**
+   * Returns the expected behavior for this server. `told` is how docs/compatibility.md describes
+   * the difference.
+   */
   differs<T>(told: string, { etcd, ours }: { readonly etcd: T; readonly ours: T }): T {
     if (this.isOurs && !DOCUMENT.includes(told)) this.missed.push(`docs/compatibility.md does not say "${told}"`);
     return this.isOurs ? ours : etcd;
@@ -37,7 +40,7 @@ export class Scene extends ServerAccounts {
     if (!isDeepStrictEqual(actual, expected)) this.missed.push(`${what}: ${inspect(actual)}, and not ${inspect(expected)}`);
   }
 
-  /** Makes a call as a user, and checks its outcome. */
+  /** Makes a call as a user and checks its outcome. */
   async expect(user: string, asked: Call, expected: string): Promise<void> {
     const answer = await this.ask(user, asked);
     const request = JSON.stringify(asked.request, (_, value) =>
@@ -48,11 +51,11 @@ export class Scene extends ServerAccounts {
   }
 }
 
-/** Starts the server of a scene, with further flags. */
+/** Starts a scenario's server with extra flags. */
 export type StartScene = (flags?: readonly string[], tls?: ClientTls) => Promise<Scene>;
 
 export interface SceneOptions {
-  /** The reason why the scene cannot run here, or false. */
+  /** The reason that the scenario cannot run here, or false. */
   readonly skip?: string | false;
 }
 
@@ -60,12 +63,12 @@ export type Target = "this server" | "etcd 3.7";
 
 let targets: readonly Target[] = ["this server"];
 
-/** Chooses the servers for the scenes that are defined after this call. */
+/** Selects the servers for scenarios defined after this call. */
 export function runScenesAgainst(...chosen: readonly Target[]): void {
   targets = chosen;
 }
 
-/** Adds one test of the scene for each target. */
+/** Registers one test of the scenario per target. */
 export function scene(
   name: string,
   run: (start: StartScene, context: TestContext) => Promise<void>,

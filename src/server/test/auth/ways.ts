@@ -1,6 +1,6 @@
 /**
- * Makes any call of the schema in any of the three ways in: gRPC, the JSON gateway and WebSockets.
- * All three give the same kind of answer, so that one expectation serves for all of them.
+ * Makes any call in the schema over any of three transports: gRPC, the JSON gateway and WebSockets.
+ * All three return the same response type, so one expectation covers them all.
  */
 import { request as httpRequest } from "node:http";
 import { request as httpsRequest } from "node:https";
@@ -22,7 +22,7 @@ type Rpcs = {
 };
 type MessageOf<Name, Place extends 1 | 2> = Extract<Rpcs[ServiceName], [Name, unknown]>[1][Place] & MessageName;
 
-/** An RPC without its package, for example "KV.Range". */
+/** An RPC name without its package, such as "KV.Range". */
 export type RpcName = Rpcs[ServiceName][0];
 export type RequestOf<Name extends RpcName> = MessageInit<MessageOf<Name, 1>>;
 export type ResponseOf<Name extends RpcName> = ProtoMessage<MessageOf<Name, 2>>;
@@ -32,7 +32,7 @@ export interface Call<Name extends RpcName = RpcName> {
   readonly name: Name;
   readonly service: ServiceName;
   readonly method: string;
-  /** The path for gRPC. */
+  /** The gRPC path. */
   readonly path: string;
   readonly kind: MethodKind;
   readonly requestType: MessageName;
@@ -40,7 +40,7 @@ export interface Call<Name extends RpcName = RpcName> {
   readonly request: object;
 }
 
-/** All RPCs of the schema, each with an empty request. */
+/** Every RPC in the schema, with an empty request. */
 export const RPCS: readonly Call[] = methodRows().map(([service, method, [kind, request, response]]) => ({
   name: `${service.split(".").at(-1)}.${method}` as RpcName,
   service: service as ServiceName,
@@ -56,24 +56,21 @@ export function call<Name extends RpcName>(name: Name, request?: RequestOf<Name>
   return { ...RPCS.find((rpc) => rpc.name === name)!, name, request: request ?? {} };
 }
 
-/** These streams end by themselves, and are read to their end. */
+/** Finite streams, which are read to the end. */
 const ENDING_STREAMS: ReadonlySet<RpcName> = new Set(["KV.RangeStream", "Maintenance.Snapshot"]);
 
-/**
- * Collects what a server has answered so far. A stream stays open, and adds to it until it is
- * closed.
- */
+/** A server's responses so far. A stream keeps appending until it is closed. */
 export class Answer<Response = any> {
   readonly messages: Response[] = [];
-  /** The name of the code and the text, if the call has failed. */
+  /** The code name and message, if the call failed. */
   error: string | undefined;
   httpStatus = 0;
-  /** The body or the frames as they came, if the way was not gRPC. */
+  /** The raw body or frames, for transports other than gRPC. */
   text = "";
   close = (): void => {};
-  /** Sends one more request on a stream of gRPC. */
+  /** Sends another request on a gRPC stream. */
   send = (_request: object): void => {};
-  /** Resolves at the first message of a stream, or at the end of the call. */
+  /** Resolves at a stream's first message or at the end of the call. */
   readonly begun: Promise<this>;
   readonly #call: Call;
   #begin = (): void => {};
@@ -83,14 +80,14 @@ export class Answer<Response = any> {
     this.begun = new Promise((resolve) => (this.#begin = (): void => resolve(this)));
   }
 
-  /** Returns "OK", the error, or the reason with which a watch was cancelled in band. */
+  /** Returns "OK", the error, or the reason that a watch was canceled in band. */
   get outcome(): string {
     const last = this.messages.at(-1) as { readonly cancel_reason?: string } | undefined;
     if (last?.cancel_reason) return `in band: ${last.cancel_reason}`;
     return this.error ?? (last === undefined ? "OK without a message" : "OK");
   }
 
-  /** Tells whether these bytes are anywhere in the answer. */
+  /** Returns whether the secret's bytes appear anywhere in the response. */
   shows(secret: string): boolean {
     const messages = this.messages.map((message) => Buffer.from(encodeProto(this.#call.responseType, message as never)));
     return [...messages, this.text, this.error ?? ""].some((part) => part.includes(secret));
@@ -101,7 +98,7 @@ export class Answer<Response = any> {
     if (this.#call.kind !== "unary" && !ENDING_STREAMS.has(this.#call.name)) this.#begin();
   }
 
-  /** Takes a line of the gateway. The lines of a stream are wrapped in `result` or `error`. */
+  /** Handles a line from the gateway. Stream lines are wrapped in `result` or `error`. */
   onLine(line: string): void {
     this.text += line;
     if (!line.startsWith("{")) return this.onEnd(line);
@@ -121,17 +118,17 @@ function errorOf({ code, message }: { readonly code: number; readonly message: s
   return `${Object.entries(GrpcStatus).find(([, number]) => number === code)?.[0]} ${message}`;
 }
 
-/** Headers as names and values in turn, so that a name can appear twice. */
+/** Alternating header names and values, so that a name can repeat. */
 export type Headers = readonly string[];
 
-/** The certificates of a client, as PEM. */
+/** A client's certificates, as PEM. */
 export interface ClientTls {
   readonly ca: string;
   readonly cert: string;
   readonly key: string;
 }
 
-/** The ways into one server. Streams that are still open end with the test. */
+/** The transports to one server. Open streams are closed when the test ends. */
 export class Ways {
   readonly #address: string;
   readonly #tls: ClientTls | undefined;
@@ -151,7 +148,7 @@ export class Ways {
   grpc<Name extends RpcName>(asked: Call<Name>, headers: Headers = [], timeoutMs = 60_000): Promise<Answer<ResponseOf<Name>>> {
     const answer = this.#answerTo(asked);
     const closed = new AbortController();
-    // On the wire, every kind of call is a stream in both directions.
+    // On the wire, every call is a bidirectional stream.
     const method = { ...methodOf(asked.service, asked.method), path: asked.path, kind: "bidi" } as Method<
       unknown,
       unknown,
@@ -189,7 +186,7 @@ export class Ways {
     return answer.begun;
   }
 
-  /** Sends the token as browsers must, in the list of protocols. */
+  /** Sends the token in the subprotocol list, as browsers must. */
   webSocket(asked: Call, token: string | undefined, path: string = pathOf(asked)): Promise<Answer> {
     const answer = this.#answerTo(asked);
     const socket = new WebSocket(`ws://${this.#address}${path}`, token === undefined ? [] : ["Bearer", token]);

@@ -1,6 +1,6 @@
 /**
- * Writes to a cluster in virtual time while its members crash, pause and are cut off. Each member
- * has a view. Whatever a view shows must be what the store held at the view's revision.
+ * Writes to a cluster in virtual time while its members crash, pause and are partitioned. Each
+ * member has a view, which must always match the store at the view's revision.
  */
 import assert from "node:assert/strict";
 import { createTestCluster, type TestCluster } from "../../../../testing/test-cluster.ts";
@@ -23,7 +23,7 @@ export async function simulate(seed: number): Promise<number> {
   };
   const open = async (name: string): Promise<void> => {
     views.set(name, await cluster.engine(name).view(RANGE, PATIENT));
-    follow(views.get(name)!).catch(() => {}); // A crash ends the loop.
+    follow(views.get(name)!).catch(() => {}); // A crash exits the loop.
   };
   try {
     for (const { name } of cluster.engines) await open(name);
@@ -41,7 +41,7 @@ export async function simulate(seed: number): Promise<number> {
   }
 }
 
-/** Each member meets each fault in one of the rounds. Returns the revision of the last write. */
+/** Across the rounds, every member suffers every fault. Returns the revision of the last write. */
 async function writeThroughFault(cluster: TestCluster, round: number, reopen: (name: string) => Promise<void>): Promise<number> {
   const [victim, writer, third] = [0, 1, 2].map((at) => `n${1 + ((round + at) % 3)}`) as [string, string, string];
   const fault = ["partition", "pause", "crash"][Math.floor(round / 3)];

@@ -1,7 +1,7 @@
 /**
- * The property that every table must have: after any sequence of changes, it gives the same
- * answers as the simple table. The table under test is an argument, so that canaries, which are
- * tables with one error each, can be tested with the same code.
+ * The property that every table must satisfy: after any sequence of changes, it returns the same
+ * results as the simple table. The table under test is a parameter so that mutants, each with one
+ * bug, can run through the same code.
  */
 import assert from "node:assert/strict";
 import * as fc from "fast-check";
@@ -27,16 +27,16 @@ type Step =
 export interface AgreementOptions {
   readonly create: () => Table;
   readonly keys: readonly Uint8Array[];
-  /** Returns the length of a value from its number. */
+  /** Maps a value's number to its length. */
   readonly valueBytes: (value: number) => number;
   readonly steps: number;
   readonly runs: number;
   readonly seed: number;
-  /** Lets fast-check search for the shortest sequence that fails. Default: true. */
+  /** Whether fast-check shrinks a failing sequence. Default: true. */
   readonly shrinks?: boolean;
 }
 
-/** Throws the error of fast-check if a table disagrees. */
+/** Throws fast-check's error if the table diverges. */
 export function checkAgreement(options: AgreementOptions): void {
   const place = fc.nat(options.keys.length - 1);
   const interval = fc.tuple(
@@ -142,7 +142,7 @@ function run(options: AgreementOptions, base: readonly number[], steps: readonly
   sameEverything(options, tested, model);
 }
 
-/** Returns the revision of the next event. A key can have only one event in a revision. */
+/** Returns the revision of the next event. A key can have only one event per revision. */
 function after(model: Table, revision: number, same: boolean, key: Uint8Array): number {
   const head = model.find(key);
   return same && (head === 0 || model.revision(head) < revision) ? revision : revision + 1;
@@ -198,7 +198,7 @@ function sameRecord(tested: Table, left: RecordRef, model: Table, right: RecordR
   assert.equal(tested.deletionCause(left), model.deletionCause(right), "cause");
 }
 
-/** Makes an interval. -1 stands for an open side: an empty start, or no end. */
+/** Creates an interval. -1 means unbounded: an empty start, or no end. */
 function intervalOf(options: AgreementOptions, [start, end]: readonly [number, number]): KeyInterval {
   return { start: start < 0 ? new Uint8Array(0) : options.keys[start]!, end: end < 0 ? undefined : options.keys[end]! };
 }
@@ -208,8 +208,8 @@ export function bytesOf(length: number, fill: number): Uint8Array {
 }
 
 /**
- * Returns keys that are difficult to compare: prefixes of each other, keys that end in zeros,
- * single bytes, a long common beginning, and bytes above 127.
+ * Returns keys that are tricky to compare: prefixes of one another, trailing zeros, single bytes, a
+ * long common prefix, and bytes above 127.
  */
 export function awkwardKeys(): Uint8Array[] {
   const texts = [
