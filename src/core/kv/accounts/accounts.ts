@@ -6,6 +6,7 @@
 import { isCount } from "../../count.ts";
 import { ACCOUNTS_BYTES_MAX, ROLE_GRANTS_MAX, ROLES_MAX, USER_REVOCATIONS_MAX, USER_ROLES_MAX, USERS_MAX } from "../limits.ts";
 import type { RefusalCode } from "../refusals.ts";
+import { hexOfWords } from "../../bytes.ts";
 import { isPasswordHash, isSecret, type AccountChange } from "./account-change.ts";
 import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
 import { isAccountName, isTokenId } from "./caller.ts";
@@ -13,6 +14,9 @@ import { AccountLimits } from "./account-limits.ts";
 import { compareGrants, isGrant, type Grant } from "./grants.ts";
 import { KeyCover } from "./key-cover.ts";
 import { Speck } from "./speck.ts";
+
+/** The high word of the cipher blocks from which a restore derives its key. No lease id is made from them. */
+const SECRET_BLOCK = 0xffffffff;
 
 /** The name of the first administrator and of the administrator role. The role need not exist. */
 export const ROOT = "root";
@@ -122,6 +126,12 @@ export class Accounts {
   invalidateTokens(revisions: number): void {
     this.revision += revisions;
     this.tokensFrom = this.revision;
+    // The log is rewound too, so the old key would repeat lease ids that users have already seen.
+    const cipher = this.leaseCipher;
+    if (cipher === undefined) return;
+    const secret = [1, 2].map((block) => cipher.encrypt(SECRET_BLOCK, block)).map(({ high, low }) => hexOfWords(high, low));
+    this.#secret = undefined;
+    this.#keepSecret(secret.join(""));
   }
 
   #change(change: AccountChange): RefusalCode | undefined {
