@@ -21,6 +21,7 @@ import {
 } from "./protocol.ts";
 import { RelayedWatch, type WatchOutlet } from "./relayed-watch.ts";
 import { resultBytesOf, type WriteWindow } from "./write-window.ts";
+import { WideWindow } from "../../core/kv/commands/wide-commands.ts";
 import { omitsValues, splitResults } from "../../core/kv/results/omitted-values.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { UserCalls } from "../../client/auth/user-calls.ts";
@@ -83,8 +84,9 @@ export class ServedStream implements WatchOutlet {
   /** The writes that have not been passed to the node yet, in order. */
   readonly #waitingWrites = new Map<Relayed, WaitingWrite>();
   #waitingBytes = 0;
-  /** A stream has one wide write in flight, so that their results cannot pile up in its connection. */
-  #wideWrite: Relayed | undefined;
+  /** The wide writes in flight. Their window keeps large results from piling up in the connection. */
+  readonly #wideWrites = new Set<Relayed>();
+  readonly #wideWindow = new WideWindow(1);
   /** The node's ids of the writes whose omitted values it keeps, by the client's ids. */
   readonly #pinnedWrites = new Map<CallId, CallId>();
   #onReadable: (() => void) | undefined;
@@ -222,10 +224,10 @@ export class ServedStream implements WatchOutlet {
     for (const [relayed, { resultBytes, arrivedAt }] of this.#waitingWrites) {
       const { call } = relayed;
       const isWide = call.kind === "write" && call.isWide === true;
-      if (resultBytes > 0 && (this.#isFull || (isWide && this.#wideWrite !== undefined))) break;
+      if (resultBytes > 0 && (this.#isFull || (isWide && this.#wideWrites.size >= this.#wideWindow.size))) break;
       if (!writes.reserve(resultBytes, this.#passWrites)) return;
       relayed.resultBytes = resultBytes;
-      if (isWide) this.#wideWrite = relayed;
+      if (isWide) this.#wideWrites.add(relayed);
       this.#unqueueWrite(relayed);
       const timeoutMs = Math.max(0, Math.ceil(call.timeoutMs - (this.#engine.context.clock.now() - arrivedAt)));
       this.#ask(relayed, timeoutMs).catch(this.#end);
@@ -280,6 +282,7 @@ export class ServedStream implements WatchOutlet {
       this.#putOff.add(relayed);
       return;
     }
+    if (answer.kind === "written" && this.#wideWrites.has(relayed)) this.#wideWindow.onResult(answer.results.length);
     if (!isHeldCall(call)) this.#forget(relayed);
     if (relayed.resultBytes > 0 && answer.kind === "written" && splitResults(answer.results).some(omitsValues))
       this.#keepValues(relayed);
@@ -336,7 +339,7 @@ export class ServedStream implements WatchOutlet {
     if (relayed.call.kind !== "write") return;
     this.#unqueueWrite(relayed);
     this.#options.writes.release(relayed.resultBytes);
-    if (this.#wideWrite === relayed) this.#wideWrite = undefined;
+    this.#wideWrites.delete(relayed);
     // The result is sent first, and may fill the stream.
     if (this.#waitingWrites.size > 0) queueMicrotask(this.#passWrites);
   }

@@ -5,7 +5,7 @@ import { engineBackend, REQUEST_TIMEOUT_MS } from "../backend.ts";
 import { ServiceContext } from "../service-context.ts";
 import { stand } from "./lock-queue.ts";
 
-test("a candidate whose key does not fit in the response is told to retry", async (t) => {
+test("a candidate gets its result even if another call in its batch has a very large one", async (t) => {
   const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   t.after(() => engine.close());
   const context = new ServiceContext(engineBackend(engine), () => [], 1_000);
@@ -13,11 +13,9 @@ test("a candidate whose key does not fit in the response is told to retry", asyn
   const long = { key: Buffer.from("long/1"), value: Buffer.alloc(1_000_000), lease };
   const { createRevision } = await stand(context, undefined, long);
   await engine.put("large", new Uint8Array(1_040_000));
-  // This call has the same timeout as the server's calls, so they share a batch and its 64 MiB
-  // limit.
+  // This call has the same timeout as the server's calls, so they share a batch.
   const success = [{ put: "x", value: "" }, ...Array.from({ length: 64 }, () => ({ get: "large" }))];
   const filling = engine.txn({ success }, { timeoutMs: REQUEST_TIMEOUT_MS });
-  await assert.rejects(stand(context, undefined, long), /too many requests/);
-  await filling;
   assert.equal((await stand(context, undefined, long)).createRevision, createRevision);
+  await filling;
 });

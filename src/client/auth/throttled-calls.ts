@@ -39,8 +39,9 @@ export function throttled(throttle: Throttle, caller: Caller, call: ToNode, need
     // one error.
     excess = excesses[0];
   }
-  // The values of a write's result belong to that write.
-  else if (call.kind === "read" && call.modRevisions === undefined) excess = throttle.takeEach(caller, needs);
+  // Fetching the values of a write's result costs one operation, like a range.
+  else if (call.kind === "read")
+    excess = call.modRevisions === undefined ? throttle.takeEach(caller, needs) : throttle.take(caller, needs);
   // Later pages of a scan are part of the operation that started it.
   else if (call.kind === "readTxn" || (call.kind === "range" && call.pinned === 0)) excess = throttle.take(caller, needs);
   if (excess !== undefined) throw limitError(excess);

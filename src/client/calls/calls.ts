@@ -111,7 +111,7 @@ export class Calls extends CallSender {
       const call = this.#nextCall++;
       this.#addBatch(call, timeoutMs, 0, {
         isWrite: false,
-        fail: () => done(undefined),
+        fail: done,
         succeed: (message) => done((message as FromNode & { readonly kind: "read" }).answers),
       });
       // Sent at once, so that a client that is closing does not look idle in between.

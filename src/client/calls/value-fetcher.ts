@@ -5,6 +5,7 @@
 import { RESULT_BYTES_GRANTED } from "../../core/kv/limits.ts";
 import { AnswerReader, ReadBatch } from "../../core/kv/reads/point-reads.ts";
 import { omittedValuesOf, withoutKvs, withValues, type OmittedValue } from "../../core/kv/results/omitted-values.ts";
+import type { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { CallId, ToNode } from "../../node/context/boundary.ts";
 
@@ -16,6 +17,9 @@ const TIMEOUT_MS_MIN = 5_000;
 /** How often, and for how long, a congested consumer is polled before its result is completed anyway. */
 const CONGESTED_POLL_MS = 10;
 const CONGESTED_MS_MAX = 30_000;
+/** A read that times out or is throttled is retried for this long. The node keeps the values for a minute. */
+const RETRY_MS_MAX = 30_000;
+const RETRY_PAUSE_MS = 100;
 
 /** The keys of the results that wait may take this many times the limit of one result. Further results are cut. */
 const WIDE_RESULTS_MAX = 2;
@@ -40,8 +44,8 @@ interface Fetch extends IncompleteResult {
   bytes: number;
 }
 
-/** Sends a read, and calls back once with its answers, or with undefined if it has failed. */
-type SendRead = (read: (call: CallId) => ToNode, timeoutMs: number, done: (answers: Uint8Array | undefined) => void) => void;
+/** Sends a read, and calls back once with its answers, or with its error. */
+type SendRead = (read: (call: CallId) => ToNode, timeoutMs: number, done: (answers: Uint8Array | EngineError) => void) => void;
 
 export class ValueFetcher {
   readonly #clock: Clock;
@@ -101,8 +105,15 @@ export class ValueFetcher {
       (call) => ({ kind: "read", call, consistency: "eventual", ...read }),
       timeoutMs,
       (answers) => {
-        this.#take(askers, answers);
-        resume();
+        if (answers instanceof Uint8Array) {
+          this.#take(askers, answers);
+          return resume();
+        }
+        const isTransient = answers.code === "TIMEOUT" || answers.code === "OVERLOADED";
+        const failed = askers.filter(({ addedAt }) => !isTransient || this.#clock.now() - addedAt >= RETRY_MS_MAX);
+        this.#take(failed, undefined);
+        if (isTransient) this.#clock.setTimer(RETRY_PAUSE_MS, resume);
+        else resume();
       },
     );
   }

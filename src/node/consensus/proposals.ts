@@ -242,7 +242,9 @@ export class Proposals implements TurnPart, PendingCalls {
   }
 
   deliveryOf(header: { readonly sequence: number }): ResultDelivery | undefined {
-    return this.#batches.get(header.sequence);
+    const batch = this.#batches.get(header.sequence);
+    if (batch?.isWide !== true || this.#wide.isGuaranteed(batch.call, header.sequence)) return batch;
+    return { isWide: false, isRelayed: batch.isRelayed };
   }
 
   cancel(call: CallId): void {
@@ -276,6 +278,7 @@ export class Proposals implements TurnPart, PendingCalls {
       this.#waiting.addAgain([header.sequence]);
       return true;
     }
+    if (batch?.isWide === true) this.#wide.onResult(batch.call, results.length);
     this.#forget(header.sequence);
     return false;
   }

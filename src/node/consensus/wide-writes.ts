@@ -1,19 +1,25 @@
 /**
  * Backpressure for writes whose results can be long (core/kv/commands/wide-commands.ts). A result cannot
  * wait once its write is committed, because all later entries would wait with it. So such a write is
- * proposed only while its thread keeps up with its results, and only a few are in flight. The thread's
+ * proposed only while its thread keeps up with its results, and only a window is in flight. The thread's
  * later writes wait behind it, which preserves their order. Other threads are not affected.
  */
+import { WideWindow } from "../../core/kv/commands/wide-commands.ts";
 import type { CallId } from "../context/boundary.ts";
 import { ownerOf } from "../context/call-ids.ts";
 
-/** For each thread. Each of them may have a result of the maximum size. */
-const WIDE_WRITES_MAX = 4;
+/**
+ * This many writes per thread may have a result of the maximum size. The rest of the window is admitted
+ * on the evidence of earlier small results, and is truncated if the thread falls far behind after all.
+ */
+const GUARANTEED_MAX = 4;
 
 interface ThreadWrites {
   /** By sequence, in order. */
   readonly heldBack: Map<number, { readonly call: CallId; readonly isWide: boolean }>;
   readonly inFlight: Set<number>;
+  readonly guaranteed: Set<number>;
+  readonly window: WideWindow;
 }
 
 export class WideWrites {
@@ -33,7 +39,12 @@ export class WideWrites {
   holdsBack(call: CallId, sequence: number, isWide: boolean): boolean {
     const known = this.#threads.get(ownerOf(call));
     if (!isWide && (known === undefined || known.heldBack.size === 0)) return false;
-    const thread = known ?? { heldBack: new Map(), inFlight: new Set() };
+    const thread = known ?? {
+      heldBack: new Map(),
+      inFlight: new Set(),
+      guaranteed: new Set(),
+      window: new WideWindow(GUARANTEED_MAX),
+    };
     this.#threads.set(ownerOf(call), thread);
     thread.heldBack.set(sequence, { call, isWide });
     return true;
@@ -43,15 +54,25 @@ export class WideWrites {
   admit(isBehind: (call: CallId) => boolean): number[] {
     const admitted: number[] = [];
     this.mayAdmit = false;
-    for (const { heldBack, inFlight } of this.#threads.values()) {
+    for (const { heldBack, inFlight, guaranteed, window } of this.#threads.values()) {
       for (const [sequence, { call, isWide }] of heldBack) {
-        if (isWide && (inFlight.size >= WIDE_WRITES_MAX || isBehind(call))) break;
+        if (isWide && (inFlight.size >= window.size || isBehind(call))) break;
         if (isWide) inFlight.add(sequence);
+        if (isWide && guaranteed.size < GUARANTEED_MAX) guaranteed.add(sequence);
         heldBack.delete(sequence);
         admitted.push(sequence);
       }
     }
     return admitted;
+  }
+
+  /** Returns whether the batch is a wide one whose result must not be truncated. */
+  isGuaranteed(call: CallId, sequence: number): boolean {
+    return this.#threads.get(ownerOf(call))?.guaranteed.has(sequence) === true;
+  }
+
+  onResult(call: CallId, bytes: number): void {
+    this.#threads.get(ownerOf(call))?.window.onResult(bytes);
   }
 
   /** The batch was applied or abandoned. */
@@ -60,6 +81,7 @@ export class WideWrites {
     if (thread === undefined) return;
     thread.heldBack.delete(sequence);
     thread.inFlight.delete(sequence);
+    thread.guaranteed.delete(sequence);
     this.mayAdmit = true;
     if (thread.heldBack.size + thread.inFlight.size === 0) this.#threads.delete(ownerOf(call));
   }

@@ -1,6 +1,6 @@
 /**
  * A command is wide if its result can be long even without its values, typically because it returns a
- * range of keys. Wide commands end their batch, and a node admits only a few at a time (node/consensus/proposals.ts).
+ * range of keys. Wide commands end their batch, and a node limits how many are in flight (node/consensus/wide-writes.ts).
  */
 import { NARROW_RESULT_BYTES } from "../limits.ts";
 import { KV_HEADER_BYTES, VALUE_INLINE_BYTES } from "../table/packed-kv.ts";
@@ -11,6 +11,27 @@ const OP_BYTES = 24;
 const KV_BYTES = KV_HEADER_BYTES + VALUE_INLINE_BYTES;
 /** The keys of a range are assumed to be at most this much longer than its start. */
 const KEY_SUFFIX_BYTES = 128;
+
+const WINDOW_WRITES_MAX = 256;
+/** The total size that the results of the wide writes in flight are expected to stay within. */
+const WINDOW_BYTES: number = 1 << 20;
+
+/**
+ * How many wide writes may be in flight. Most have small results, and need group commit like any other
+ * write. So the window doubles per round trip while results are small, and one large result closes it.
+ */
+export class WideWindow {
+  size: number;
+  readonly #sizeMin: number;
+
+  constructor(sizeMin: number) {
+    this.size = this.#sizeMin = sizeMin;
+  }
+
+  onResult(bytes: number): void {
+    this.size = Math.max(this.#sizeMin, Math.min(this.size + 1, Math.floor(WINDOW_BYTES / bytes), WINDOW_WRITES_MAX));
+  }
+}
 
 export function isWideTxn(txn: TxnCommand): boolean {
   return bytesOfTxn(txn) > NARROW_RESULT_BYTES;
