@@ -19,7 +19,8 @@ export function checkAdvertised(urls: readonly string[]): void {
       throw invalidArgument("advertise", `a URL must have at most ${CLIENT_ADDRESS_BYTES_MAX} bytes and no blanks: ${shown}`);
     }
     try {
-      parseEndpoint(url, false);
+      // etcd accepts port 0, which scripts use along with an ephemeral listener.
+      parseEndpoint(url.replace(/:0$/, ":1"), false);
     } catch (error) {
       throw invalidArgument("advertise", `clients could not dial it: ${messageOf(error)}`);
     }

@@ -76,7 +76,7 @@ export const status: ProgramCommand = {
             ],
             ["revision", unknown ?? String(revision)],
             ["keys", String(count ?? unknown ?? "this user may not count them")],
-            ["data", `${size(answer.dbSizeInUse)}${quota}`],
+            ["data", unknown ?? `${size(answer.dbSizeInUse)}${quota}`],
             ["on disk", size(answer.diskBytes || answer.dbSize)],
             ["alarms", answer.errors.length === 0 ? "none" : answer.errors.join(", ")],
             ...levelRows(answer.featureLevels),

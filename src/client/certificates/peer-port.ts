@@ -21,7 +21,7 @@ export interface AcceptedAuthorities {
   readonly clients: string;
 }
 
-const ABOVE = "whoever gets in there stands above all rights";
+const ABOVE = "access to it bypasses all permissions";
 
 /** Returns the warning to show while auth is enabled, or undefined if the port is safe. */
 export function peerPortWarningOf(admission: PeerAdmission, authorities: AcceptedAuthorities): string | undefined {

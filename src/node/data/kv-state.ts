@@ -49,7 +49,7 @@ import { NodeWatches } from "./watches.ts";
 import { AccountFollowers } from "./account-followers.ts";
 
 /** How long a hash or a backup, whose own timeout is long, waits for a restarted node to catch up. */
-const CATCH_UP_MS_MAX = 30_000;
+const CATCH_UP_MS_MAX = 5_000;
 
 const MAINTAIN_RECORDS = 1_000;
 /** Results are sent complete until this many bytes are unread. Beyond that, the caller reads their long values itself. */

@@ -58,7 +58,7 @@ export function withRepairAdvice(error: unknown, { unsafeNoFsync, peer, replaces
       ? "Restore a backup into an empty directory"
       : replacesLostDisk
         ? "To recover from other members, give this member's `name`, and their addresses with `join`. If there are none, restore a backup into an empty directory"
-        : 'To recover from the other members, start with ifWiped: "replace". If they have no quorum, restore a backup on all members';
+        : 'To recover from the other members, start with ifWiped: "replace". If their quorum is lost for good, run `d-engine recover` on an intact member, or restore a backup';
   const { details, mayHaveApplied } = error;
   return new EngineError("CORRUPT", `${error.message}.${cause} ${advice}`, details, { mayHaveApplied, cause: error });
 }
