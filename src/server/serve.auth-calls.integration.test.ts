@@ -25,7 +25,7 @@ function withJunk(s: Scene, withoutToken: string): string {
   if (withoutToken.startsWith(OK) || withoutToken === NO_USER) return BAD_TOKEN;
   if (withoutToken === inBand(NO_USER)) return inBand(BAD_TOKEN);
   if (withoutToken === unknown(NO_USER))
-    return s.differs("Locks and elections refuse a bad token with UNAUTHENTICATED", {
+    return s.differs("Locks and elections reject an invalid token with UNAUTHENTICATED", {
       etcd: unknown(BAD_TOKEN),
       ours: BAD_TOKEN,
     });
@@ -38,10 +38,14 @@ void describe("users and roles work as in etcd", { concurrency: true }, () => {
     const s = await start();
     await prepareTable(s);
     s.tokens.set("junk", "junk");
-    for (const [number, { asked, cells, seen, ours }] of TABLE.entries()) {
-      await s.expect("junk", asked, withJunk(s, cells[0]));
+    for (const [number, { asked, cells, seen, ours, isLarge }] of TABLE.entries()) {
+      const withoutToken =
+        isLarge === true
+          ? s.differs("Large requests are authenticated before they are validated", { etcd: cells[0], ours: NO_USER })
+          : cells[0];
+      await s.expect("junk", asked, withJunk(s, withoutToken));
       for (const [column, user] of USERS.entries()) {
-        const etcd = cells[column]!;
+        const etcd = column === 0 ? withoutToken : cells[column]!;
         const answer = await s.ask(user, asked, etcd === "DEADLINE_EXCEEDED" ? 300 : undefined);
         let actual = answer.outcome.replace(/^(DEADLINE_EXCEEDED|UNKNOWN context deadline).*/, "DEADLINE_EXCEEDED");
         if (actual === OK && seen !== undefined) actual += ` ${String(seen(answer.messages[0]))}`;
@@ -120,15 +124,15 @@ async function users(s: Scene): Promise<void> {
   await s.expect("root", add("longest", "p".repeat(72)), OK);
   await s.expect("root", add("too long", "p".repeat(73)), "UNKNOWN bcrypt: password length exceeds 72 bytes");
   const refused = (reason: string): string =>
-    s.differs("A user has a password, or `no_password`", { etcd: OK, ours: invalid(reason) });
+    s.differs("A user must have either a password or `no_password`", { etcd: OK, ours: invalid(reason) });
   await s.expect("root", add("empty", ""), refused("password is empty: give one, or say no_password"));
   await s.expect("root", add("both", "p", withoutPassword), refused("password is given for a user with no_password"));
   await s.expect("root", add("moved", "", { hashedPassword: HASH }), OK);
-  await s.expect("nobody", logIn("moved", "moved"), s.differs("`hashedPassword` is taken", { etcd: LOGIN_FAILED, ours: OK }));
+  await s.expect("nobody", logIn("moved", "moved"), s.differs("`hashedPassword` is accepted", { etcd: LOGIN_FAILED, ours: OK }));
   await s.expect(
     "root",
     add("no hash", "", { hashedPassword: "x" }),
-    s.differs("`hashedPassword` is taken", {
+    s.differs("`hashedPassword` is accepted", {
       etcd: OK,
       ours: invalid("hashedPassword must be a hash of bcrypt, and come without a password"),
     }),
@@ -143,7 +147,7 @@ async function users(s: Scene): Promise<void> {
   await s.expect(
     "nobody",
     logIn("certified", "p"),
-    s.differs("A login that fails always gets the same answer", { etcd, ours: LOGIN_FAILED }),
+    s.differs("Failed authentication always returns the same error", { etcd, ours: LOGIN_FAILED }),
   );
   // Clients send their invalidated token when they reauthenticate.
   s.tokens.set("junk", "junk");
@@ -179,7 +183,7 @@ async function roles(s: Scene): Promise<void> {
   ] as const)
     await s.expect("root", grant("u", right), MANAGEMENT);
   await s.expect("root", call("Auth.RoleGrantPermission", { name: "u" }), invalid("permission not given"));
-  await s.expect("root", grant("twice", [7, "x"]), s.differs("An unknown type of permission", { etcd: OK, ours: MANAGEMENT }));
+  await s.expect("root", grant("twice", [7, "x"]), s.differs("An unknown permission type", { etcd: OK, ours: MANAGEMENT }));
   await s.expect(
     "root",
     call("Auth.RoleRevokePermission", { role: "u", ...keys("x") }),
@@ -230,7 +234,7 @@ async function sharedLease(s: Scene): Promise<void> {
   await s.expect(
     "everything",
     call("Lease.LeaseLeases"),
-    s.differs("Only root may list more than 256 leases", { etcd: OK, ours: DENIED }),
+    s.differs("Only root can list more than 256 leases", { etcd: OK, ours: DENIED }),
   );
   await s.put("foreign", 1);
   for (const asked of [...uses, call("Lease.LeaseRevoke", { ID })]) await s.expect("holder", asked, DENIED);
@@ -257,17 +261,16 @@ async function recipes(s: Scene): Promise<void> {
     ["write", DENIED],
     ["nobody", NO_USER],
   ] as const) {
-    const expected = s.differs("Observe without the right to read fails", { etcd: "OK without a message", ours: unknown(ours) });
+    const expected = s.differs("Observe fails with an error if the caller lacks read permission", {
+      etcd: "OK without a message",
+      ours: unknown(ours),
+    });
     await s.expect(user, call("Election.Observe", { name }), expected);
   }
   await s.put("lk/data");
   await s.expect("both", call("Lock.Unlock", { key: bytes("lk/data") }), OK);
   const { count } = await s.must(call("KV.Range", keys("lk/data")));
-  s.check(
-    "a key that is no lock's, after Unlock",
-    count,
-    s.differs("Unlock deletes only the key of a lock", { etcd: 0, ours: 1 }),
-  );
+  s.check("a key that is no lock's, after Unlock", count, s.differs("Unlock deletes only lock keys", { etcd: 0, ours: 1 }));
 }
 
 async function streams(s: Scene): Promise<void> {
@@ -288,7 +291,7 @@ async function streams(s: Scene): Promise<void> {
   await s.must(call("Auth.RoleRevokePermission", { role: "watcher", ...keys("taken") }));
   await s.put("kept");
   // etcd checks permissions only when a watch is created, so the rest does not apply to it.
-  if (!s.differs("A stream is judged again", { etcd: false, ours: true })) return;
+  if (!s.differs("Streams are reauthorized", { etcd: false, ours: true })) return;
   await s.put("taken");
   await until(() => watches.messages.length === 5);
   const told = watches.messages

@@ -73,7 +73,7 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
     await s.expect("u", call("KV.Range", keys("b")), OK);
     await restart(s);
     const { outcome } = await s.ask("u", READ_A);
-    const allowed = s.differs("A simple token may outlive a restart", { etcd: [BAD_TOKEN], ours: [BAD_TOKEN, OK] });
+    const allowed = s.differs("A simple token may survive a restart", { etcd: [BAD_TOKEN], ours: [BAD_TOKEN, OK] });
     s.check(`a token after a restart: ${outcome}`, allowed.includes(outcome), true);
     await Promise.all([s.logIn("root"), s.logIn("u")]);
     await endsOfTokens(s, BAD_TOKEN);
@@ -117,7 +117,7 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
     await restart(s);
     await s.expect("u", READ_A, OK);
     await s.must(call("Auth.RoleAdd", { name: "other" }));
-    const afterChange = s.differs("A signed token survives changes", { etcd: OLD_REVISION, ours: OK });
+    const afterChange = s.differs("Signed tokens survive changes", { etcd: OLD_REVISION, ours: OK });
     const [serializable, txn] = [
       call("KV.Range", { ...keys("a"), serializable: true }),
       call("KV.Txn", { success: [{ request_put: PUT_A.request }] }),
@@ -132,7 +132,7 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
     ])
       await s.expect("u", asked, OK);
     for (const asked of [call("Auth.UserList"), call("Auth.RoleAdd", { name: "one more" })]) await s.expect("root", asked, OK);
-    await endsOfTokens(s, s.differs("A signed token survives changes", { etcd: OLD_REVISION, ours: BAD_TOKEN }));
+    await endsOfTokens(s, s.differs("Signed tokens survive changes", { etcd: OLD_REVISION, ours: BAD_TOKEN }));
   });
 
   scene("The common name of a certificate is a user, unless there is a token", async (start, context) => {
@@ -149,7 +149,7 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
       [...files, "--trusted-ca-file", fileWith(context, ca), "--client-cert-auth"],
       issue("root"),
     );
-    const told = "A certificate whose name is no user";
+    const told = "A certificate whose name is not a known user";
     for (const [name, read, list] of [
       ["root", OK, OK],
       ["u", OK, DENIED],
@@ -170,7 +170,7 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
     await s.expect("junk", READ_A, BAD_TOKEN);
     s.check("the gateway without a name", (await new Ways(context, s.address, issue("")).gateway(READ_A)).outcome, NO_USER);
     const { httpStatus } = await s.ways.gateway(READ_A);
-    s.check("the gateway", httpStatus, s.differs("The gateway takes certificates", { etcd: 400, ours: 200 }));
+    s.check("the gateway", httpStatus, s.differs("The gateway accepts client certificates", { etcd: 400, ours: 200 }));
   });
 });
 
@@ -192,7 +192,7 @@ async function grpcHeaders(s: Scene, token: string): Promise<void> {
     [BAD_TOKEN, "authorization", `bearer ${token}`],
     [BAD_TOKEN, "authorization", `Basic ${token}`],
     [
-      s.differs("A header of gRPC that ends with a space", { etcd: BAD_TOKEN, ours: "INTERNAL the peer reset the stream" }),
+      s.differs("A gRPC header with a trailing space", { etcd: BAD_TOKEN, ours: "INTERNAL the peer reset the stream" }),
       "token",
       `${token} `,
     ],

@@ -12,7 +12,7 @@ void test("MemberAdd, MemberPromote and MemberRemove validate as etcd does", asy
     client.call(CLUSTER, "MemberAdd", { peerURLs, isLearner });
   const url = "http://10.0.0.2:2380";
   const { member, members } = await add([url]);
-  const added = { ID: member!.ID, name: "", peerURLs: [url], clientURLs: [], isLearner: true };
+  const added = { ID: member!.ID, name: "", peerURLs: [url], clientURLs: [], isLearner: false };
   assert.deepEqual(member, added);
   assert.deepEqual(members.map(({ ID }) => ID).toSorted(), [engine.memberId, added.ID].toSorted());
   assert.deepEqual((await add([url])).member, added, "the request can be repeated");

@@ -22,7 +22,7 @@ export interface WatchReader {
   readonly gathers: boolean;
   /** Returns whether the reader can accept more. If not, it must call wake() as soon as it can. */
   isReady(): boolean;
-  /** Signals that every event after `revision` will follow. Called once, before any other callback. */
+  /** Signals that every event after `revision` will follow. Called first, and again after a restore. */
   onRegistered(revision: number): void;
   /**
    * Consumes feed entries (events or parts of a reset) from position `at` up to `end`. Returns the

@@ -66,7 +66,7 @@ export function entryPayload(entry: Entry): Uint8Array {
 
 /**
  * Decodes the entry at `offset`. Its record is a view into `bytes`. Returns undefined if the entry
- * is truncated, has an unknown version or kind, or contains a number that is not a safe integer.
+ * is truncated, has an unknown version or kind, or contains a number that is out of range.
  */
 export function decodeEntry(bytes: Uint8Array, offset: number): Entry | undefined {
   if (offset < 0 || bytes.byteLength - offset < ENTRY_HEADER_BYTES) return undefined;

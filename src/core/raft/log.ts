@@ -4,7 +4,7 @@
  * disk and which have been persisted. It performs no I/O and does not decide what is committed.
  *
  *   firstIndex - 1 <= lastIndex; terms are known from firstIndex - 1 to lastIndex
- *   entries in memory are contiguous, [memoryFirst, lastIndex], and stay until persisted
+ *   entries in memory are contiguous, [memoryFirst, lastIndex], and stay until committed and persisted
  *   persistedIndex <= lastIndex
  */
 import { assert } from "../assert.ts";

@@ -18,6 +18,8 @@ export interface TableRow {
   readonly seen?: (response: any) => unknown;
   /** What root gets from this server instead, and how the documentation describes the difference. */
   readonly ours?: readonly [outcome: string, told: string];
+  /** The request is invalid, and too large for this server to decode without credentials. */
+  readonly isLarge?: boolean;
 }
 
 /** Creates the users, keys and leases that the table starts with. */
@@ -98,7 +100,13 @@ export const TABLE: readonly TableRow[] = [
   row(txn({ success: [put("b", { lease: idOf(2) })] }), root()),
   row(txn({ success: [{ request_delete_range: { ...keys("a"), prev_kv: true } }] }), root()),
   row(txn({ success: [put("a", { prev_kv: true })] }), root()),
-  row(txn({ success: Array.from({ length: 129 }, (_, i) => put(`z${i}`)) }), all(invalid("too many operations in txn request"))),
+  {
+    ...row(
+      txn({ success: Array.from({ length: 129 }, (_, i) => put(`z${i}`)) }),
+      all(invalid("too many operations in txn request")),
+    ),
+    isLarge: true,
+  },
   row(call("KV.Compact", { revision: 2 }), root()),
 
   row(call("Lease.LeaseGrant", { TTL: 100 }), anyUser("OK 100"), ttl),
@@ -130,11 +138,11 @@ export const TABLE: readonly TableRow[] = [
   row(call("Maintenance.MoveLeader", { targetID: idOf(5) }), root(failed("bad leader transferee"))),
   row(call("Maintenance.Downgrade", { action: 0, version: "3.6" }), root("OK 3.7"), {
     seen: version,
-    ours: [invalid("invalid downgrade target version"), "It tells them that it is etcd 3.6.0"],
+    ours: [invalid("invalid downgrade target version"), "identifies itself as etcd 3.6.0"],
   }),
   row(call("Maintenance.Downgrade", { action: 2 }), root("OK 3.7"), {
     seen: version,
-    ours: ["OK 3.6", "It tells them that it is etcd 3.6.0"],
+    ours: ["OK 3.6", "identifies itself as etcd 3.6.0"],
   }),
   row(call("Maintenance.Snapshot"), root()),
 
