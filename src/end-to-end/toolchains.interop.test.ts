@@ -40,7 +40,7 @@ test("the oldest supported TypeScript resolves the types from CommonJS and ES mo
   for (const page of ["api", "production"])
     assert.match(
       readFileSync(new URL(`../../docs/${page}.md`, import.meta.url), "utf8"),
-      /types need TypeScript\s+5\.7 or later/,
+      /declarations require\s+TypeScript\s+5\.7\s+or\s+later/,
     );
   const directory = toolsOrSkip(t);
   if (directory === undefined) return;
