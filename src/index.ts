@@ -41,12 +41,14 @@ export type {
   Permission,
   UsageLimits,
 } from "./client/auth.ts";
-export type { CloseOptions, EngineState, LeaderInfo } from "./client/engine.ts";
+export type { CloseOptions } from "./client/engine.ts";
+export type { EngineState, LeaderInfo } from "./client/cluster.ts";
 export type { RecoverOptions, RecoverResult } from "./client/opening/recover.ts";
 export type { RestoreOptions, RestoreResult } from "./client/opening/restore.ts";
 export type { TlsOptions } from "./client/certificates/link-certificate.ts";
 export type { AuditOptions, AuditOutcome, AuditRule } from "./client/audit/audit-options.ts";
-export type { EngineOptions, HistoryOptions, LogRecord, PeerOptions } from "./client/options/engine-options.ts";
+export type { EngineOptions, HistoryOptions, PeerOptions } from "./client/options/engine-options.ts";
+export type { LogRecord } from "./client/settings.ts";
 export type { ModuleRef } from "./storage/records/record-store.ts";
 export {
   type Bytes,

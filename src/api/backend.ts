@@ -108,7 +108,7 @@ export class Backend {
     this.watches = watches;
     this.watches.bytesMax = memory.clientWatchesBytesMax;
     this.txnOpsMax = context.settings.txnOpsMax;
-    this.isLinkSecure = context.settings.isLinkSecure;
+    this.isLinkSecure = internals.settings.isLinkSecure;
     this.watchesBytesMax = memory.clientWatchesBytesMax;
     this.waitingRequests = new WaitingRequests(Math.max(memory.clientRequestsBytesMax, 4 * context.settings.requestBytesMax));
     this.#internals = internals;
@@ -250,7 +250,7 @@ export class Backend {
 
   /** Writes an audit record for a request that was denied before it was decoded. Ignores other errors. */
   auditUndecoded(address: string, error: unknown): void {
-    auditDenial(this.#internals.context.audit, { caller: { ...ANONYMOUS, address }, operation: "Request", needs: [] }, error);
+    auditDenial(this.#internals.gate.audit, { caller: { ...ANONYMOUS, address }, operation: "Request", needs: [] }, error);
   }
 
   /** Resolves to the status, without any user names or prefixes. */

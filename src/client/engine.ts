@@ -1,42 +1,12 @@
 /** The public interface of the embedded engine: a running node that is also a client of its cluster. */
-import type { AnyEngineError, EngineError } from "../errors.ts";
 import type { CallOptions, ClusterId } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Client } from "./client.ts";
-/** The Raft leader, as last known to this node. */
-export interface LeaderInfo {
-  readonly id: MemberId;
-  readonly term: number;
-  readonly clientAddresses: readonly string[];
-}
+import type { LeaderInfo, EngineState } from "./cluster.ts";
 
 export interface CloseOptions {
   readonly leave?: boolean | undefined;
 }
-
-/** The state of a node. */
-export type EngineState =
-  | {
-      readonly kind: "starting";
-      readonly phase: "locking" | "replaying" | "loading" | "joining" | "catchingUp";
-      readonly progress: number;
-    }
-  | { readonly kind: "ready" }
-  /** No leader with a quorum is known. Eventual reads still work. */
-  | { readonly kind: "noQuorum" }
-  | { readonly kind: "full"; readonly error: EngineError<"NO_SPACE"> }
-  /**
-   * This member's data has diverged from the majority's. Its calls reject with UNAVAILABLE until it
-   * is repaired (`cluster.repair`). Other members are unaffected.
-   */
-  | { readonly kind: "corrupt" }
-  /**
-   * The disk has failed or a file is corrupt. The application can keep running; once the cause is
-   * fixed, close and reopen the engine.
-   */
-  | { readonly kind: "failed"; readonly error: AnyEngineError }
-  | { readonly kind: "removed" }
-  | { readonly kind: "closed" };
 
 /**
  * A running node that is also a client of its cluster. Like a server, it keeps the process alive

@@ -12,7 +12,7 @@ import { TallyMachine, type TallyAnswer, type TallyOptions } from "../node/user-
 import { openEngine } from "./opening/open-engine.ts";
 import { openRaftNode } from "./opening/open-raft-node.ts";
 import type { RaftNode } from "./raft-node.ts";
-import type { LogRecord } from "./options/engine-options.ts";
+import type { LogRecord } from "./settings.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "d-engine-raft-node-"));
 after(() => rmSync(directory, { recursive: true, force: true }));

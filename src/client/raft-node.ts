@@ -3,8 +3,7 @@ import type { OpenStateMachine } from "../node/context/state-machine.ts";
 import type { ModuleRef } from "../storage/records/record-store.ts";
 import type { Bytes, CallOptions, ClusterId, ReadOptions } from "./kv.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
-import type { Members } from "./cluster.ts";
-import type { EngineState, LeaderInfo } from "./engine.ts";
+import type { Members, EngineState, LeaderInfo } from "./cluster.ts";
 import type { EngineOptions, LimitOptions } from "./options/engine-options.ts";
 
 /** Options for `read()`, with the same meaning as for an engine's reads. */

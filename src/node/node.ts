@@ -77,13 +77,13 @@ import { NodeSession } from "./consensus/node-session.ts";
 import { OwnWrites } from "./consensus/own-writes.ts";
 import type {
   NodeCall,
-  OwnWrite,
   ReadCall,
   ReplicatedState,
   StateHandlers,
   StateHost,
   StateRestoring,
 } from "./context/replicated-state.ts";
+import type { OwnWrite } from "./context/internal-write.ts";
 import { Proposals } from "./consensus/proposals.ts";
 import { RaftOutput } from "./consensus/raft-output.ts";
 import { Reads } from "./consensus/reads.ts";

@@ -4,7 +4,7 @@
  */
 // oxlint-disable-next-line no-restricted-imports -- this file is the thread
 import { parentPort, workerData } from "node:worker_threads";
-import type { LogRecord } from "../client/options/engine-options.ts";
+import type { LogRecord } from "../client/settings.ts";
 import { createNodeClock } from "../host/node-clock.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import type { CallId, ToNode } from "../node/context/boundary.ts";

@@ -3,7 +3,7 @@ import { TOKEN_LENGTH_MAX } from "../api/refused-logins.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, describeValue } from "../client/checks.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
-import type { LogRecord } from "../client/options/engine-options.ts";
+import type { LogRecord } from "../client/settings.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";

@@ -1,18 +1,13 @@
 /**
- * Assembles a remote client from the embedded engine's own client, with its port connected to a
- * router instead of a node. Both therefore share the code that validates, packs, batches and
- * unpacks calls.
+ * Assembles a remote client. Its core is the same as the embedded engine's, with the port connected
+ * to a router instead of a node.
  */
 import { CLIENT_SESSION, type MemberLimits } from "../api/remote/protocol.ts";
-import { AuthCalls } from "../client/auth/auth-calls.ts";
 import { passwordProblem } from "../client/auth/passwords.ts";
 import { failure } from "../client/caller-stack.ts";
 import { aborted } from "../client/calls/call-context.ts";
 import { BATCH_BYTES_MAX } from "../client/calls/calls.ts";
 import type { Primitives } from "../client/client.ts";
-import { internalsOf } from "../client/opening/engine-internals.ts";
-import { LocalEngine } from "../client/opening/local-engine.ts";
-import type { EngineSettings } from "../client/options/engine-options.ts";
 import { addRecipes } from "../client/recipes/recipes.ts";
 import { invalidArgument, type EngineError } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
@@ -24,8 +19,18 @@ import { Renewals, type RenewalThread, type RenewalThreadEvents } from "./renewa
 import { Addresses } from "./routing/addresses.ts";
 import type { Dial, MemberLink } from "./routing/link.ts";
 import { Router, type RouterListener } from "./routing/router.ts";
+import { ClientCore } from "../client/client-core.ts";
+import { createOperations } from "../client/primitives.ts";
+import {
+  CLOSE_TIMEOUT_MS,
+  type ClientSettings,
+  PENDING_CALLS_MAX,
+  WATCH_CREDIT_BYTES,
+  SCAN_PAGE_BYTES,
+} from "../client/settings.ts";
 
-const CLOSE_TIMEOUT_MS = 10_000;
+/** Maximum number of open watches per client. */
+const REMOTE_WATCHES_MAX = 100_000;
 /** How long close() waits for responses to in-flight calls. */
 const DRAIN_MS = 1_000;
 /** How long the first DNS lookups may take before `connectTimeoutMs` starts anyway. */
@@ -53,7 +58,7 @@ export function openRemoteClient(settings: ConnectSettings, host: RemoteHost): P
   return new Promise((resolve) => void new RemotePort(settings, host, resolve));
 }
 
-/** Stands in for the node behind the engine's client. */
+/** Stands in for the node behind the client's core. */
 class RemotePort implements NodePort, RouterListener {
   readonly #settings: ConnectSettings;
   readonly #host: RemoteHost;
@@ -63,7 +68,7 @@ class RemotePort implements NodePort, RouterListener {
   /** Runs when connect() has waited long enough. It is undefined once connect() has settled. */
   #connecting: Timer | undefined;
   /** Undefined until the first connection is established. */
-  #engine: LocalEngine | undefined;
+  #core: ClientCore | undefined;
   #problem: EngineError | undefined;
   #isLate = false;
   #isRef = true;
@@ -103,7 +108,7 @@ class RemotePort implements NodePort, RouterListener {
   }
 
   readonly onAnswer = (answer: FromNode): void => {
-    this.#engine?.receive(answer);
+    this.#core?.receive(answer);
     if (!this.#isRef) this.#updateKeepAlive();
   };
 
@@ -145,66 +150,52 @@ class RemotePort implements NodePort, RouterListener {
   };
 
   onLink(link: MemberLink, isRestored: boolean): void {
-    const engine = (this.#engine ??= this.#open(link));
-    const { watches } = internalsOf(engine)!;
+    const core = (this.#core ??= this.#open(link));
+    const { watches } = core;
     watches.progressRefusal = link.progressRefusal;
-    engine.receive({ kind: "status", status: link.status });
+    core.receive({ kind: "status", status: link.status });
     if (!isRestored) return;
     watches.onRestored();
     // The backup may contain a lease but not the lock that was acquired with it.
     this.#renewals.loseAll();
   }
 
-  #open({ status, limits, protocol }: MemberLink): LocalEngine {
-    const { clock, random } = this.#host;
-    const settings = engineSettingsOf(this.#settings, limits);
-    const engine = new LocalEngine(this, clock, settings, random, { kind: "opened", status, shared: undefined });
-    const { calls } = internalsOf(engine)!.context;
+  #open({ status, limits, protocol }: MemberLink): ClientCore {
+    const settings = clientSettingsOf(this.#settings, limits);
+    const core = new ClientCore({ port: this, clock: this.#host.clock, settings, opened: { status } });
+    const { calls } = core.context;
     // etcd takes one command per request. With a session, several batches fit in the window at
     // once.
     calls.limitBatches({ calls: protocol === "etcd" ? 1 : CLIENT_SESSION.window / 4, bytes: batchBytesOf(limits) });
     this.#stopConnecting();
-    this.#settle(this.#clientOf(engine, protocol));
-    return engine;
+    this.#settle(this.#createClient(core, protocol));
+    return core;
   }
 
-  /** Returns an object with the client methods, omitting those that only a member has. */
-  #clientOf(engine: LocalEngine, protocol: MemberLink["protocol"]): RemoteClient {
+  #createClient(core: ClientCore, protocol: MemberLink["protocol"]): RemoteClient {
     const { random, recipeClock: clock = this.#host.clock } = this.#host;
+    const { context, status, reads, watches, heldLeases, lifecycle } = core;
+    // etcd hashes passwords on the server. A client never switches protocols.
+    const hashPassword = protocol === "etcd" ? unhashed : undefined;
+    const operations = createOperations({ context, status, reads, watches, heldLeases, random, hashPassword });
     let closing: Promise<void> | undefined;
     const close = (): Promise<void> => {
       this.#isClosing = true;
       this.#updateKeepAlive();
       const recipesClosed = scope.close();
-      return (closing ??= scope.isEmpty ? engine.close() : recipesClosed.then(() => engine.close()));
+      return (closing ??= scope.isEmpty ? lifecycle.close() : recipesClosed.then(() => lifecycle.close()));
     };
     const client: Primitives & Pick<RemoteClient, "ref" | "unref"> = {
-      get: engine.get.bind(engine),
-      getMany: engine.getMany.bind(engine),
-      range: engine.range.bind(engine),
-      count: engine.count.bind(engine),
-      scan: engine.scan.bind(engine),
-      put: engine.put.bind(engine),
-      delete: engine.delete.bind(engine),
-      compareAndSwap: engine.compareAndSwap.bind(engine),
-      increment: engine.increment.bind(engine),
-      txn: engine.txn.bind(engine),
+      ...operations,
       watch: (target, options) => {
-        const watch = engine.watch(target, options);
+        const watch = operations.watch(target, options);
         const ready = watch.ready.bind(watch);
         return Object.assign(watch, { ready: () => this.#keepAliveFor(ready()) });
       },
-      members: engine.members.bind(engine),
-      watchMembers: engine.watchMembers.bind(engine),
       lease: async (options) => {
         if (options?.keepAlive !== false) this.#renewals.prepare();
-        return await engine.lease(options);
+        return await operations.lease(options);
       },
-      leases: engine.leases,
-      maintenance: engine.maintenance,
-      cluster: engine.cluster,
-      // etcd hashes passwords on the server. A client never switches protocols.
-      auth: protocol === "etcd" ? new AuthCalls(internalsOf(engine)!.context, random, unhashed) : engine.auth,
       ref: () => (this.ref(), client as RemoteClient),
       unref: () => (this.unref(), client as RemoteClient),
       close,
@@ -260,7 +251,7 @@ class RemotePort implements NodePort, RouterListener {
     this.#host.close();
   }
 
-  // No-ops that only apply to a node thread. Responses go straight to the engine's client.
+  // No-ops that only apply to a node thread. Responses go straight to the client's core.
   onMessages(): void {}
   onGone(): void {}
 }
@@ -275,7 +266,7 @@ function batchBytesOf({ messageBytesMax }: MemberLimits): number {
   return Math.min(BATCH_BYTES_MAX, Math.floor(messageBytesMax / 8));
 }
 
-function engineSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limits: MemberLimits): EngineSettings {
+function clientSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limits: MemberLimits): ClientSettings {
   return {
     ...limits,
     requestBytesMax: Math.min(limits.requestBytesMax, limits.messageBytesMax - batchBytesOf(limits) - REQUEST_HEAD_BYTES),
@@ -284,11 +275,9 @@ function engineSettingsOf({ consistency, timeoutMs, log }: ConnectSettings, limi
     log,
     allowConsistencyOverride: true,
     closeTimeoutMs: CLOSE_TIMEOUT_MS,
-    pendingCallsMax: 100_000,
-    watchersMax: 100_000,
-    watchCreditBytes: 256 << 10,
-    scanPageBytes: 256 << 10,
-    linkCertificate: undefined,
-    isLinkSecure: false,
+    pendingCallsMax: PENDING_CALLS_MAX,
+    watchersMax: REMOTE_WATCHES_MAX,
+    watchCreditBytes: WATCH_CREDIT_BYTES,
+    scanPageBytes: SCAN_PAGE_BYTES,
   };
 }

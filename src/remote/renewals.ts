@@ -3,10 +3,10 @@
  * thread, the caller's thread renews only until that thread has connected, and takes over again if
  * it exits. Overlap is harmless, because a renewal only ever extends a deadline.
  */
-import type { LogRecord } from "../client/options/engine-options.ts";
+import type { LogRecord } from "../client/settings.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { CallId, ToNode } from "../node/context/boundary.ts";
-import type { OwnWrite } from "../node/context/replicated-state.ts";
+import type { OwnWrite } from "../node/context/internal-write.ts";
 import { Keeper, type KeepCall } from "../node/data/lease-keeper.ts";
 
 /** Maximum interval between keeper runs, so that it detects a machine suspend. */

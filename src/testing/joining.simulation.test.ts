@@ -1,7 +1,7 @@
 /** Tests what members log while they wait for their cluster, in virtual time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { LogRecord } from "../client/options/engine-options.ts";
+import type { LogRecord } from "../client/settings.ts";
 import { FEATURE_LEVEL } from "../core/levels.ts";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import { decodeJoinAnswer, encodeJoinQuestion } from "../node/frames/join-frames.ts";

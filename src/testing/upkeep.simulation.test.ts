@@ -1,7 +1,7 @@
 /** Tests how a cluster automatically handles unreachable members, in virtual time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { LogRecord } from "../client/options/engine-options.ts";
+import type { LogRecord } from "../client/settings.ts";
 import type { NodeOptions } from "../node/context/node-options.ts";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 

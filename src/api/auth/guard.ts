@@ -10,8 +10,15 @@ import { ANONYMOUS, BAD_TOKEN, type Caller } from "../../core/kv/accounts/caller
 import { NEEDS_NOTHING, type Need } from "../../core/kv/accounts/judge.ts";
 import { EngineError } from "../../errors.ts";
 import { TIMER_MS_MAX, type Clock, type Timer } from "../../host/clock.ts";
-import { GrpcStatus, Later, LongMessage, RpcError, type CallContext, type LaterListener } from "../../rpc/index.ts";
-import type { MethodKind } from "../../rpc/index.ts";
+import {
+  GrpcStatus,
+  Later,
+  LongMessage,
+  RpcError,
+  type CallContext,
+  type LaterListener,
+  type MethodKind,
+} from "../../rpc/index.ts";
 import type { Backend } from "../backend.ts";
 import { etcdError, wireError } from "../etcd-errors.ts";
 import type { Login, Logins } from "../logins/logins.ts";
@@ -49,7 +56,7 @@ export class Guard {
     },
   ) {
     this.#backend = backend;
-    this.#audit = backend.internals.context.audit;
+    this.#audit = backend.internals.gate.audit;
     this.#operation = method.operation;
     this.#gate = backend.internals.gate;
     this.#clock = backend.clock;

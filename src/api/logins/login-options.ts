@@ -1,7 +1,7 @@
 /** Defines and validates the `auth` option of serve(), which configures client authentication. */
 import { accessSync, constants } from "node:fs";
 import { BCRYPT_COSTS } from "../../client/auth/passwords.ts";
-import { readPem } from "../../client/certificates/certificate.ts";
+import { readPem } from "../../host/node-pem.ts";
 import { checkChoice, checkFlag, checkNumber, checkOptions } from "../../client/checks.ts";
 import { invalidArgument } from "../../errors.ts";
 import { isLoopback } from "../../host/address.ts";

@@ -5,7 +5,7 @@
 import { createPrivateKey, createPublicKey, createSecretKey, type KeyObject } from "node:crypto";
 import { readFileSync, statSync } from "node:fs";
 import path from "node:path";
-import { isPem } from "../../client/certificates/certificate.ts";
+import { isPem } from "../../host/node-pem.ts";
 import { checkChoice, checkOptions } from "../../client/checks.ts";
 import { invalidArgument, messageOf } from "../../errors.ts";
 

@@ -21,15 +21,12 @@ import { isMemberId } from "../../core/raft/configuration-codec.ts";
 import type { ClusterChange } from "../../core/raft/membership.ts";
 import { EngineError, invalidArgument } from "../../errors.ts";
 import { areDialable } from "../../host/address.ts";
-import type { CallId, ToNode } from "../../node/context/boundary.ts";
-import type { Call } from "../../node/context/call-table.ts";
+import type { Call, AnsweredCall } from "../../node/context/call-table.ts";
 import type { ProtoMessage } from "../schema/messages.ts";
 import { CLIENT_SESSION, STREAM_WAIT_MS_MAX, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "./protocol.ts";
 import { readAccountChange } from "../../core/kv/accounts/account-change.ts";
 
 export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
-/** A call that gets exactly one response. */
-export type AnsweredCall = Extract<ToNode, { readonly call: CallId; readonly timeoutMs: number }>;
 
 /** Commands that clients may send. The rest are reserved for leaders. */
 const CLIENT_OPS: ReadonlySet<number> = new Set([

@@ -17,8 +17,6 @@ export const CLIENT_SESSION = { window: 1_024, lifeMs: 120_000 } as const;
  * is no longer valid.
  */
 export const WHOLE_STREAM = 0;
-/** Credit that each watch message costs on top of its packed bytes. */
-export const WATCHED_CREDIT_BYTES = 64;
 
 /** Limits that a member imposes on its clients. Most are documented with the engine's settings. */
 export interface MemberLimits {

@@ -7,8 +7,9 @@ import type { WatchFeed } from "../../client/watches/feed.ts";
 import type { LocalWatches, WatchOrder } from "../../client/watches/watches.ts";
 import type { EngineError } from "../../errors.ts";
 import type { CallId, FromNode, Watched } from "../../node/context/boundary.ts";
-import { WATCHED_CREDIT_BYTES, watchedOf } from "./protocol.ts";
+import { watchedOf } from "./protocol.ts";
 import type { WatchRights } from "../../client/watches/judged-watch.ts";
+import { WATCH_OUTPUT_BYTES } from "../../core/kv/limits.ts";
 
 /** The stream that carries the watch. */
 export interface WatchOutlet {
@@ -65,7 +66,7 @@ export class RelayedWatch implements WatchReader {
   }
 
   #send(watched: Watched): void {
-    this.#creditBytes -= WATCHED_CREDIT_BYTES + watched.bytes.length;
+    this.#creditBytes -= WATCH_OUTPUT_BYTES + watched.bytes.length;
     this.#outlet.send(watched);
   }
 }

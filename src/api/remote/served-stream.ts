@@ -7,10 +7,10 @@ import type { EngineInternals } from "../../client/opening/engine-internals.ts";
 import { NEEDS_USER } from "../../core/kv/accounts/judge.ts";
 import { EngineError, invalidArgument, toWire } from "../../errors.ts";
 import type { CallId, FromNode, MembersState, NodeStatus } from "../../node/context/boundary.ts";
-import { bytesOfAnswer, isHeldCall } from "../../node/context/call-table.ts";
+import { bytesOfAnswer, isHeldCall, type AnsweredCall } from "../../node/context/call-table.ts";
 import type { AnswerRoom } from "../answer-room.ts";
 import type { MessageInit } from "../schema/messages.ts";
-import { checkedCall, checkedWatch, type AnsweredCall, type RemoteRequest } from "./checked-requests.ts";
+import { checkedCall, checkedWatch, type RemoteRequest } from "./checked-requests.ts";
 import {
   packAnswer,
   STREAM_CALLS_MAX,

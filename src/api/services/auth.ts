@@ -38,7 +38,7 @@ export function authService(context: ServiceContext, logins: Logins): ServiceHan
     if (!gate.accounts.isEnabled) return;
     const isWrong = RpcError.is(error) && error.message === ETCD_ERRORS.authFailed[1];
     const isSlowed = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
-    context.backend.internals.context.audit?.record({
+    context.backend.internals.gate.audit?.record({
       // Omit an unknown user name, which may be a password typed into the wrong field.
       user: gate.accounts.user(name)?.name,
       address: peer.address,

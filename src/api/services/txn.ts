@@ -69,7 +69,7 @@ async function read(
     const { gate } = context.backend.internals;
     const refusal = gate.isOpenTo(caller) ? undefined : gate.refusal(caller, needsOfTxn(command));
     if (refusal !== undefined) {
-      auditDenial(context.backend.internals.context.audit, { caller, operation: "Txn", needs: needsOfTxn(command) }, refusal);
+      auditDenial(context.backend.internals.gate.audit, { caller, operation: "Txn", needs: needsOfTxn(command) }, refusal);
       throw refusal;
     }
     const reader = new ResultReader(results);

@@ -5,7 +5,7 @@
 import { existsSync } from "node:fs";
 import path from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
-import type { LogRecord } from "../../client/options/engine-options.ts";
+import type { LogRecord } from "../../client/settings.ts";
 import { directoryInUse } from "../../client/opening/directory-in-use.ts";
 import { internalsOf } from "../../client/opening/engine-internals.ts";
 import { foundedMember } from "../../client/opening/founded-member.ts";

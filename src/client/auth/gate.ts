@@ -23,6 +23,7 @@ import { copyOf } from "../calls/calls.ts";
 import { RESERVE } from "../calls/reserves.ts";
 import type { LimitMeters } from "./limit-meters.ts";
 import { Throttle } from "./throttle.ts";
+import type { AuditLog } from "../audit/audit-log.ts";
 
 /** Maximum time for which a member may honor a revoked permission. */
 export const STALE_MS_MAX = 10_000;
@@ -54,6 +55,8 @@ export class Gate {
   /** The cached auth store. Only this class may modify it. A snapshot replaces the object. */
   accounts: Accounts = new Accounts();
   readonly throttle: Throttle;
+  /** Records users' calls and denials. Undefined unless the `audit` option is set. */
+  readonly audit: AuditLog | undefined;
   readonly #context: EngineContext;
   readonly #holds = new Set<Hold>();
   readonly #loginListeners = new Set<LoginListener>();
@@ -70,7 +73,8 @@ export class Gate {
   #hasAlwaysJudged = false;
 
   /** On an attached thread, `meters` are those of the thread that opened the node. */
-  constructor(context: EngineContext, meters?: LimitMeters) {
+  constructor(context: EngineContext, meters?: LimitMeters, audit?: AuditLog) {
+    this.audit = audit;
     this.throttle = new Throttle(this, context.clock, meters);
     this.#context = context;
   }

@@ -55,14 +55,14 @@ export class UserCalls extends CallSender implements WatchRights {
   /** The batch into which the caller packs its command. */
   #batch: CommandBatch | undefined;
 
-  constructor({ calls, clock, audit, settings }: EngineContext, gate: Gate, caller: Caller) {
+  constructor({ calls, clock, settings }: EngineContext, gate: Gate, caller: Caller) {
     super();
     this.caller = caller;
     this.resultBytesMax = settings.answerBytesMax;
     this.#calls = calls;
     this.#clock = clock;
     this.#gate = gate;
-    this.#audit = audit;
+    this.#audit = gate.audit;
   }
 
   get featureLevel(): number {

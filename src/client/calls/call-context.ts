@@ -1,23 +1,21 @@
 /**
- * State and helpers shared by all of an engine's calls: settings and defaults, option validation,
+ * State and helpers shared by all of a client's calls: settings and defaults, option validation,
  * abort handling, and adding commands to the current tick's batch. Independent of any specific
  * call.
  */
-import { ANY_STALENESS } from "../../node/context/boundary.ts";
+import { ANY_STALENESS, type Consistency } from "../../node/context/boundary.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
 import { EngineError, invalidArgument, namingLimit } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { AuditLog } from "../audit/audit-log.ts";
 import { forgetAbort, onAbortOf } from "./abort-listeners.ts";
 import { failure } from "../caller-stack.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout } from "../checks.ts";
 import { packingError, refusalError } from "./refusal-errors.ts";
 import type { Calls } from "./calls.ts";
-import type { Consistency } from "../../node/context/boundary.ts";
 import type { ReadOptions } from "../kv.ts";
-import type { EngineSettings } from "../options/engine-options.ts";
 import type { CallSender } from "./call-sender.ts";
+import type { ClientSettings } from "../settings.ts";
 
 /** Options accepted by every call. */
 export const CALL_OPTIONS: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
@@ -47,20 +45,18 @@ export interface CommandCall {
 /** Context for calls made by either the application or a user. */
 export type SenderContext = EngineContext<CallSender>;
 
-/** One per engine and one per user client. */
+/** One per client, including each client returned by `engine.as()`. */
 export class EngineContext<Sender extends CallSender = Calls> {
   readonly calls: Sender;
   readonly clock: Clock;
-  readonly settings: EngineSettings;
+  readonly settings: ClientSettings;
   /**
-   * Set once the engine starts closing or its node is gone. Nothing may be served from shared
+   * Set once the client starts closing or its node is gone. Nothing may be served from shared
    * memory after that.
    */
   ended = false;
-  /** Undefined unless the `audit` option is set. */
-  audit: AuditLog | undefined = undefined;
 
-  constructor(parts: { readonly calls: Sender; readonly clock: Clock; readonly settings: EngineSettings }) {
+  constructor(parts: { readonly calls: Sender; readonly clock: Clock; readonly settings: ClientSettings }) {
     this.calls = parts.calls;
     this.clock = parts.clock;
     this.settings = parts.settings;

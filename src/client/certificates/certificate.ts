@@ -3,11 +3,11 @@
  * together, so that a half-written file is caught here rather than by a peer.
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
-import { readFileSync, statSync } from "node:fs";
 import { isIP } from "node:net";
 import { createSecureContext } from "node:tls";
 import { invalidArgument, messageOf } from "../../errors.ts";
-import { revocationsText, revokedSerials } from "./revocations.ts";
+import { revokedSerials } from "./revocations.ts";
+import { readPem } from "../../host/node-pem.ts";
 
 /** Extended key usages (RFC 5280, 4.2.1.12). A certificate that lists none is valid for both. */
 export type CertificatePurpose = "server" | "client";
@@ -56,8 +56,6 @@ export interface Certificate extends CertificateTexts {
   readonly revoked: ReadonlySet<string>;
 }
 
-/** Size limit, large enough for any CA bundle. */
-const FILE_BYTES_MAX = 4 << 20;
 /** Maximum certificate chain length. */
 const CHAIN_MAX = 10;
 
@@ -119,26 +117,6 @@ export function refusalsAt({ beginsAtMs, expiresAtMs, refusals }: Certificate, w
     ...(wallMs < beginsAtMs ? ["it is not valid yet"] : []),
     ...(wallMs >= expiresAtMs ? ["it has expired"] : []),
   ];
-}
-
-/** Returns whether a string is PEM rather than a path. */
-export function isPem(text: string): boolean {
-  return text.includes("-----BEGIN");
-}
-
-/** Returns PEM unchanged, or reads the file at the given path. */
-export function readPem(source: string | Uint8Array, argument: string): string {
-  if (typeof source !== "string" && !(source instanceof Uint8Array)) throw invalidArgument(argument, "it must be a path or PEM");
-  const text = typeof source === "string" ? source : Buffer.from(source).toString("utf8");
-  if (typeof source !== "string" || isPem(text)) return text;
-  try {
-    const found = statSync(text);
-    if (found.size > FILE_BYTES_MAX) throw new RangeError(`${text} is larger than 4 MiB`);
-    const bytes = readFileSync(text);
-    return argument.endsWith(".crl") ? revocationsText(bytes) : bytes.toString("utf8");
-  } catch (cause) {
-    throw invalidArgument(argument, `neither PEM nor a file that can be read: ${messageOf(cause)}`);
-  }
 }
 
 /** Parses all certificates in a PEM string, ignoring text between them. At least one is required. */

@@ -4,7 +4,8 @@ import { test } from "node:test";
 import { makeCertificate, makeKey, type KeyPair } from "../../cli/certificates/x509.ts";
 import { revocationList } from "../../cli/test/revocation-list.ts";
 import { EngineError } from "../../errors.ts";
-import { revocationsText, revokedSerials } from "./revocations.ts";
+import { revocationsText } from "../../host/node-pem.ts";
+import { revokedSerials } from "./revocations.ts";
 
 function authority(): KeyPair {
   const key = makeKey();

@@ -18,12 +18,6 @@ interface Value {
   readonly body: Buffer;
 }
 
-/** Returns a CRL as PEM, converting from DER if necessary. */
-export function revocationsText(bytes: Buffer): string {
-  if (bytes[0] !== SEQUENCE) return bytes.toString("utf8");
-  return `-----BEGIN X509 CRL-----\n${bytes.toString("base64").replace(/(.{64})(?=.)/g, "$1\n")}\n-----END X509 CRL-----\n`;
-}
-
 /**
  * Returns the serial numbers from all CRLs in `pem`, formatted as in X509Certificate. `ca` holds
  * the issuing CAs. Throws INVALID_ARGUMENT if the input is not a CRL or is truncated.

@@ -11,13 +11,13 @@ import { invalidArgument, messageOf } from "../../errors.ts";
 import type { CertificateStatus } from "../../node/context/boundary.ts";
 import {
   checkCertificate,
-  isPem,
   readTexts,
   refusalsAt,
   type Certificate,
   type CertificateSource,
   type CertificateTexts,
 } from "./certificate.ts";
+import { isPem } from "../../host/node-pem.ts";
 
 const HOUR_MS = 3_600_000;
 const DAY_MS: number = 24 * HOUR_MS;

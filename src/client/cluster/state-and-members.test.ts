@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { NodeStatus } from "../../node/context/boundary.ts";
 import type { EngineContext } from "../calls/call-context.ts";
-import type { LogRecord } from "../options/engine-options.ts";
+import type { LogRecord } from "../settings.ts";
 import { EngineStatus } from "./state-and-members.ts";
 
 const members = { members: [], leader: undefined, index: 1, featureLevel: 1 };

@@ -1,25 +1,22 @@
 /**
- * Tracks an engine's view of its node and cluster (state, leader and members), and reports changes
+ * Tracks a client's view of its node and cluster (state, leader and members), and reports changes
  * to subscribers and the log.
  */
 import { AsyncResource } from "node:async_hooks";
 import { EngineError, fromWire, type AnyEngineError } from "../../errors.ts";
-import { withProblems } from "../../node/members/link-problems.ts";
 import type { MembersState, NodeStatus } from "../../node/context/boundary.ts";
-import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
 import { checkOptions } from "../checks.ts";
-import { aborted, CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
+import { CALL_OPTIONS, type EngineContext } from "../calls/call-context.ts";
 import type { CallOptions } from "../kv.ts";
-import type { Members } from "../cluster.ts";
-import type { EngineState, LeaderInfo } from "../engine.ts";
-import type { LogRecord } from "../options/engine-options.ts";
+import type { Members, EngineState, LeaderInfo } from "../cluster.ts";
+import type { LogRecord } from "../settings.ts";
 import type { Timer } from "../../host/clock.ts";
 import { LatestValue } from "./latest-value.ts";
 
 /** The election after a leadership transfer normally takes milliseconds. Warn if it takes this long. */
 const ELECTION_MS_MAX = 1_000;
 
-/** One per engine. */
+/** One per client. A remote client tracks the member that it is connected to. */
 export class EngineStatus {
   readonly state: LatestValue<EngineState>;
   readonly leader: LatestValue<LeaderInfo | undefined>;
@@ -121,66 +118,6 @@ export class EngineStatus {
       if (result instanceof Promise) result.catch(() => {});
     } catch {
       // A logger that throws must not stop the engine.
-    }
-  }
-
-  isLeader(): boolean {
-    const { kind } = this.state.value;
-    return this.#status.role === "leader" && (kind === "ready" || kind === "full");
-  }
-
-  health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] } {
-    const state = this.state.value;
-    const ready = state.kind === "ready";
-    const live = state.kind !== "failed" && state.kind !== "closed";
-    const { linkProblems } = this.#status;
-    const reasons = ready
-      ? []
-      : state.kind === "failed"
-        ? [`failed: ${state.error.code} ${state.error.message}`]
-        : state.kind === "full"
-          ? [`full: ${state.error.message}`]
-          : state.kind === "starting"
-            ? [`starting: ${state.phase}`]
-            : state.kind === "corrupt"
-              ? ["corrupt: the data of this member differ from those of the majority"]
-              : [state.kind];
-    return { live, ready, reasons: live ? [...reasons, ...linkProblems] : reasons };
-  }
-
-  async waitReady(options: CallOptions = {}): Promise<LeaderInfo> {
-    checkOptions(options, CALL_OPTIONS, "options");
-    const timeoutMs = this.#context.timeout(options.timeoutMs, options.signal);
-    const ended = new AbortController();
-    const { clock } = this.#context;
-    const timer = timeoutMs === Number.MAX_SAFE_INTEGER ? undefined : clock.setTimer(timeoutMs, () => ended.abort("timeout"));
-    const onAbort = (): void => ended.abort("signal");
-    if (options.signal !== undefined) onAbortOf(options.signal, onAbort);
-    try {
-      for await (const state of this.state.follow(ended.signal)) {
-        const leader = this.leader.value;
-        if ((state.kind === "ready" || state.kind === "full") && leader !== undefined) return leader;
-        if (state.kind === "failed")
-          throw new EngineError(
-            "UNAVAILABLE",
-            `this node has failed: ${state.error.message}`,
-            { reason: "failed" },
-            { cause: state.error },
-          );
-        if (state.kind === "removed")
-          throw new EngineError("UNAVAILABLE", "this node was removed from the cluster", { reason: "removed" });
-        if (state.kind === "closed") break;
-      }
-      if (options.signal?.aborted === true) throw aborted(options.signal, false);
-      if (ended.signal.aborted)
-        throw new EngineError("TIMEOUT", withProblems(`no leader was ready within ${timeoutMs} ms`, this.#status.linkProblems), {
-          timeoutMs,
-          waitedFor: "leader",
-        });
-      throw new EngineError("CLOSED", "the engine is closed", {});
-    } finally {
-      timer?.cancel();
-      if (options.signal !== undefined) forgetAbort(options.signal, onAbort);
     }
   }
 

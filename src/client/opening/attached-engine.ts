@@ -43,8 +43,8 @@ export function createEngineHandle(engine: Engine): EngineHandle {
   if (internals.context.ended) throw new EngineError("CLOSED", "the engine is closed", {});
   // Functions cannot cross threads, so only the thread that opened the node logs its messages,
   // reloads its certificates and warns about its port.
-  const { log: _, linkCertificate: _certificate, peerAdmission: _admission, ...settings } = internals.context.settings;
-  const { audit } = internals.context;
+  const { log: _, linkCertificate: _certificate, peerAdmission: _admission, ...settings } = internals.settings;
+  const { audit } = internals.gate;
   const meterMemory = internals.gate.throttle.meters.memory;
   return { port: internals.attach(), settings: { ...settings, meterMemory, audit: audit && linkAuditLog(audit) } };
 }

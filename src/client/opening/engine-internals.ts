@@ -13,11 +13,13 @@ import type { Scope } from "../recipes/scope.ts";
 import type { LocalWatches } from "../watches/watches.ts";
 import type { Gate } from "../auth/gate.ts";
 import type { HeldLeases } from "../leases/held-leases.ts";
+import type { EngineSettings } from "../options/engine-options.ts";
 
 export { CALL_TIME_BUCKETS_MS, callTimeBucket, type CallTimes } from "../../core/time-histogram.ts";
 
 /** The parts of an embedded engine. */
 export interface EngineInternals {
+  readonly settings: EngineSettings;
   readonly context: EngineContext;
   readonly status: EngineStatus;
   readonly reads: LocalReads;

@@ -1,118 +1,35 @@
-/**
- * Startup and shutdown for clients of an in-process node: waits for the node to open, closes it
- * within a time limit, and reports an unexpected exit of its thread.
- */
-import { EngineError, fromWire } from "../../errors.ts";
-import type { FromNode, NodePort, ToNode } from "../../node/context/boundary.ts";
+/** Closes a client within a time limit, and reports an unexpected exit of its node's thread. */
+import { EngineError } from "../../errors.ts";
+import type { NodePort } from "../../node/context/boundary.ts";
 import type { EngineContext } from "../calls/call-context.ts";
-import { Certificates } from "../certificates/certificates.ts";
-import { linkTls, type LinkCertificate } from "../certificates/link-certificate.ts";
-import type { EngineSettings } from "../options/engine-options.ts";
 import type { EngineStatus } from "../cluster/state-and-members.ts";
 
 /** Portion of closeTimeoutMs reserved for terminating a thread that does not exit on its own. */
 const TERMINATE_MS_MAX = 250;
-/** Time allowed for flushing the audit log. */
-const AUDIT_MS_MAX = 1_000;
 
-/** The message that a node sends once it is open. */
-export type Opened = FromNode & { readonly kind: "opened" };
-
-/** Receives a node's messages on behalf of a client. */
-export interface Front {
-  receive(message: FromNode): void;
-  onGone(reason: string | undefined): void;
-}
-
-/**
- * Waits for the node to open, then creates its client. `log` receives the startup messages. Rejects
- * like Engine.open.
- */
-export function openFront<T extends Front>(
-  port: NodePort,
-  create: (opened: Opened) => T,
-  log?: EngineSettings["log"],
-): Promise<T> {
-  return new Promise((resolve, reject) => {
-    let front: T | undefined;
-    let failed = false;
-    port.onMessages((messages) => {
-      for (const message of messages) {
-        if (front !== undefined) front.receive(message);
-        else if (message.kind === "opened") {
-          front = create(message);
-          resolve(front);
-        } else if (message.kind === "log") {
-          const { level, message: text, fields } = message;
-          try {
-            log?.({ level, message: text, fields });
-          } catch {
-            // A logger that throws must not stop the engine.
-          }
-        } else if (message.kind === "openFailed") {
-          failed = true;
-          const error = fromWire(message.error);
-          port.terminate().then(
-            () => reject(error),
-            () => reject(error),
-          );
-        }
-      }
-    });
-    port.onGone((reason) => {
-      if (front !== undefined) front.onGone(reason);
-      else if (!failed)
-        reject(
-          new EngineError("INTERNAL", `the node's thread ended while it was opening: ${reason ?? "without a reason"}`, {
-            invariant: "a node's thread outlives its opening",
-          }),
-        );
-    });
-  });
-}
-
-export interface EngineEndOptions {
+export interface LifecycleOptions {
   readonly port: NodePort;
   readonly context: EngineContext;
   readonly status: EngineStatus;
-  /** Rejects new work. In-flight calls are still sent. */
-  beginClosing?(): void;
+  /** Called when closing starts, after the last calls have been sent. */
+  beginClosing(): void;
   /** Closes watches and everything else that is not a call. */
   endStreams(error: EngineError): void;
+  /** Called last, with the time that remains of `closeTimeoutMs`. */
+  finishClosing?(remainingMs: number): Promise<void> | undefined;
 }
 
 /** Closes a client and its node. */
-export class EngineEnd {
-  readonly #options: EngineEndOptions;
+export class Lifecycle {
+  readonly #options: LifecycleOptions;
   #closing: Promise<void> | undefined;
   #onClosed: (() => void) | undefined;
   #gone = false;
-  readonly certificates: Certificates;
 
-  constructor(options: EngineEndOptions) {
+  constructor(options: LifecycleOptions) {
     this.#options = options;
     const { name, memberId: member, clusterId: cluster, durable, listening } = options.status.node;
-    const { context, status } = options;
-    const tell = (message: ToNode): void => context.calls.tell(message);
-    const { linkCertificate, peerAdmission = "members" } = context.settings;
-    this.certificates = new Certificates({ clock: context.clock, peerAdmission, tell, log: (...said) => status.log(...said) });
-    if (linkCertificate !== undefined) {
-      let shown = linkCertificate;
-      const show = (renewed: Partial<LinkCertificate>): void => {
-        shown = { ...shown, ...renewed };
-        tell({ kind: "renewLinks", tls: linkTls(shown) });
-      };
-      const { source, current, client } = linkCertificate;
-      this.certificates.add({ use: "members", source, current, onRenewed: (renewed) => show({ current: renewed }) });
-      if (client !== undefined)
-        this.certificates.add({
-          use: "members",
-          ...client,
-          onRenewed: (renewed) => show({ client: { ...client, current: renewed } }),
-        });
-    }
-    this.certificates.setAuthEnabled(status.node.isAuthEnabled === true);
-    status.log("info", "opened", { name, member, cluster, durable, ...(listening === undefined ? {} : { listening }) });
+    options.status.log("info", "opened", { name, member, cluster, durable, ...(listening === undefined ? {} : { listening }) });
   }
 
   get isClosing(): boolean {
@@ -133,7 +50,6 @@ export class EngineEnd {
     const { context, status, endStreams } = this.#options;
     this.#gone = true;
     context.ended = true;
-    this.certificates.end();
     this.#onClosed?.();
     if (this.#closing !== undefined) return;
     const error = new EngineError("INTERNAL", `the node's thread ended: ${reason ?? "without a reason"}`, {
@@ -157,11 +73,10 @@ export class EngineEnd {
     const { port, context, status, endStreams } = this.#options;
     const { calls, clock, settings } = context;
     context.ended = true;
-    this.certificates.end();
     // This tick's calls must be sent before the close message.
     calls.flush();
     calls.refuse(new EngineError("CLOSED", "the engine is closed", {}));
-    this.#options.beginClosing?.();
+    this.#options.beginClosing();
     port.ref();
     const closeTimeoutMs = Math.max(settings.closeTimeoutMs / 2, settings.closeTimeoutMs - spentMs);
     const closeBy = clock.now() + closeTimeoutMs;
@@ -198,7 +113,8 @@ export class EngineEnd {
       };
       terminated.then(end, end);
     });
-    if (context.audit !== undefined) await context.audit.close(Math.min(AUDIT_MS_MAX, Math.max(0, closeBy - clock.now())));
+    const finished = this.#options.finishClosing?.(Math.max(0, closeBy - clock.now()));
+    if (finished !== undefined) await finished;
     status.log("info", "closed", {});
   }
 }

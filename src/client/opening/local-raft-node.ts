@@ -2,7 +2,7 @@
 import { types } from "node:util";
 import { invalidArgument } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { FromNode, NodePort, ToNode } from "../../node/context/boundary.ts";
+import type { FromNode, NodePort, ToNode, Opened } from "../../node/context/boundary.ts";
 import { checkOptions, describeValue } from "../checks.ts";
 import { CALL_OPTIONS, EngineContext } from "../calls/call-context.ts";
 import { Calls } from "../calls/calls.ts";
@@ -10,10 +10,13 @@ import { postOrFail } from "../calls/posting.ts";
 import type { Bytes, CallOptions } from "../kv.ts";
 import type { EngineSettings } from "../options/engine-options.ts";
 import { EngineStatus } from "../cluster/state-and-members.ts";
-import { EngineEnd, openFront, type Front, type Opened } from "./lifecycle.ts";
+import { openFront, type Front } from "./node-opening.ts";
 import { NodeClient } from "./node-client.ts";
 import { OpaqueCalls } from "../calls/opaque-calls.ts";
 import type { Proposed, QueryOptions, RaftNode } from "../raft-node.ts";
+import { Lifecycle } from "./lifecycle.ts";
+import { watchCertificates } from "../certificates/node-certificates.ts";
+import type { Members } from "../cluster.ts";
 
 const KNOWN_READ: ReadonlySet<string> = new Set([...CALL_OPTIONS, "consistency", "stalenessMsMax"]);
 
@@ -27,7 +30,7 @@ export class LocalRaftNode extends NodeClient implements RaftNode, Front {
   readonly #context: EngineContext;
   readonly #status: EngineStatus;
   readonly #calls: OpaqueCalls;
-  readonly #end: EngineEnd;
+  readonly #lifecycle: Lifecycle;
 
   constructor(port: NodePort, clock: Clock, settings: EngineSettings, opened: Opened) {
     const { pendingCallsMax, requestBytesMax } = settings;
@@ -35,22 +38,28 @@ export class LocalRaftNode extends NodeClient implements RaftNode, Front {
     const calls = new Calls({ clock, pendingCallsMax, requestBytesMax, post });
     const context = new EngineContext({ calls, clock, settings });
     const status = new EngineStatus(context, opened.status);
-    super(port, status);
+    super(port, context, status);
     this.#context = context;
     this.#status = status;
     this.#calls = new OpaqueCalls(calls);
-    this.#end = new EngineEnd({ port, context, status, endStreams: () => {} });
+    const certificates = watchCertificates(settings, context, status);
+    const stopWatching = (): void => certificates.end();
+    this.#lifecycle = new Lifecycle({ port, context, status, beginClosing: stopWatching, endStreams: stopWatching });
   }
 
   receive(message: FromNode): void {
-    if (message.kind === "status") this.#status.onStatus(message.status, this.#end.isClosing);
+    if (message.kind === "status") this.#status.onStatus(message.status, this.#lifecycle.isClosing);
     else if (message.kind === "log") this.#status.log(message.level, message.message, message.fields);
-    else if (message.kind === "closed") this.#end.onClosed();
+    else if (message.kind === "closed") this.#lifecycle.onClosed();
     else this.#context.calls.receive(message);
   }
 
   onGone(reason: string | undefined): void {
-    this.#end.onGone(reason);
+    this.#lifecycle.onGone(reason);
+  }
+
+  members(options?: CallOptions): Promise<Members> {
+    return this.#status.readMembers(options);
   }
 
   async propose(command: Uint8Array, options: CallOptions = {}): Promise<Proposed> {
@@ -79,6 +88,6 @@ export class LocalRaftNode extends NodeClient implements RaftNode, Front {
   }
 
   close(): Promise<void> {
-    return this.#end.close();
+    return this.#lifecycle.close();
   }
 }

@@ -4,19 +4,24 @@
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { NodePort } from "../../node/context/boundary.ts";
-import { followSignal } from "../checks.ts";
-import type { Members } from "../cluster.ts";
+import { followSignal, checkOptions } from "../checks.ts";
+import type { EngineState, LeaderInfo } from "../cluster.ts";
 import type { EngineStatus } from "../cluster/state-and-members.ts";
-import type { EngineState, LeaderInfo } from "../engine.ts";
 import type { CallOptions, ClusterId } from "../kv.ts";
+import { type EngineContext, CALL_OPTIONS, aborted } from "../calls/call-context.ts";
+import { onAbortOf, forgetAbort } from "../calls/abort-listeners.ts";
+import { EngineError } from "../../errors.ts";
+import { withProblems } from "../../node/context/peer-problems.ts";
 
 /** See the Engine and RaftNode interfaces for method documentation. */
 export abstract class NodeClient {
   readonly name: string;
   readonly #port: NodePort;
+  readonly #context: EngineContext;
   readonly #status: EngineStatus;
 
-  constructor(port: NodePort, status: EngineStatus) {
+  constructor(port: NodePort, context: EngineContext, status: EngineStatus) {
+    this.#context = context;
     this.name = status.node.name;
     this.#port = port;
     this.#status = status;
@@ -38,14 +43,6 @@ export abstract class NodeClient {
     return this.#status.state.follow(followSignal(options));
   }
 
-  waitReady(options?: CallOptions): Promise<LeaderInfo> {
-    return this.#status.waitReady(options);
-  }
-
-  isLeader(): boolean {
-    return this.#status.isLeader();
-  }
-
   leader(): LeaderInfo | undefined {
     return this.#status.leader.value;
   }
@@ -54,12 +51,68 @@ export abstract class NodeClient {
     return this.#status.leader.follow(followSignal(options));
   }
 
-  members(options?: CallOptions): Promise<Members> {
-    return this.#status.readMembers(options);
+  isLeader(): boolean {
+    const { kind } = this.#status.state.value;
+    return this.#status.node.role === "leader" && (kind === "ready" || kind === "full");
   }
 
   health(): { readonly live: boolean; readonly ready: boolean; readonly reasons: readonly string[] } {
-    return this.#status.health();
+    const state = this.#status.state.value;
+    const ready = state.kind === "ready";
+    const live = state.kind !== "failed" && state.kind !== "closed";
+    const { linkProblems } = this.#status.node;
+    const reasons = ready
+      ? []
+      : state.kind === "failed"
+        ? [`failed: ${state.error.code} ${state.error.message}`]
+        : state.kind === "full"
+          ? [`full: ${state.error.message}`]
+          : state.kind === "starting"
+            ? [`starting: ${state.phase}`]
+            : state.kind === "corrupt"
+              ? ["corrupt: the data of this member differ from those of the majority"]
+              : [state.kind];
+    return { live, ready, reasons: live ? [...reasons, ...linkProblems] : reasons };
+  }
+
+  async waitReady(options: CallOptions = {}): Promise<LeaderInfo> {
+    checkOptions(options, CALL_OPTIONS, "options");
+    const timeoutMs = this.#context.timeout(options.timeoutMs, options.signal);
+    const ended = new AbortController();
+    const { clock } = this.#context;
+    const timer = timeoutMs === Number.MAX_SAFE_INTEGER ? undefined : clock.setTimer(timeoutMs, () => ended.abort("timeout"));
+    const onAbort = (): void => ended.abort("signal");
+    if (options.signal !== undefined) onAbortOf(options.signal, onAbort);
+    try {
+      for await (const state of this.#status.state.follow(ended.signal)) {
+        const leader = this.leader();
+        if ((state.kind === "ready" || state.kind === "full") && leader !== undefined) return leader;
+        if (state.kind === "failed")
+          throw new EngineError(
+            "UNAVAILABLE",
+            `this node has failed: ${state.error.message}`,
+            { reason: "failed" },
+            { cause: state.error },
+          );
+        if (state.kind === "removed")
+          throw new EngineError("UNAVAILABLE", "this node was removed from the cluster", { reason: "removed" });
+        if (state.kind === "closed") break;
+      }
+      if (options.signal?.aborted === true) throw aborted(options.signal, false);
+      if (ended.signal.aborted)
+        throw new EngineError(
+          "TIMEOUT",
+          withProblems(`no leader was ready within ${timeoutMs} ms`, this.#status.node.linkProblems),
+          {
+            timeoutMs,
+            waitedFor: "leader",
+          },
+        );
+      throw new EngineError("CLOSED", "the engine is closed", {});
+    } finally {
+      timer?.cancel();
+      if (options.signal !== undefined) forgetAbort(options.signal, onAbort);
+    }
   }
 
   ref(): this {

@@ -10,7 +10,8 @@ import { after, test } from "node:test";
 import { pathToFileURL } from "node:url";
 import { EngineError } from "../../errors.ts";
 import { LocalCluster } from "../../node/test/local-cluster.ts";
-import { type EngineOptions, type LogRecord, resolveOptions } from "./engine-options.ts";
+import { type EngineOptions, resolveOptions } from "./engine-options.ts";
+import type { LogRecord } from "../settings.ts";
 import { openEngine } from "../opening/open-engine.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "d-engine-founding-"));

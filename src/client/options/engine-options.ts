@@ -22,6 +22,14 @@ import type { Consistency } from "../../node/context/boundary.ts";
 import { memoryBounds, WATCHERS_CEILING } from "./memory-bounds.ts";
 import type { ModuleRef } from "../../storage/records/record-store.ts";
 import { resolveStore } from "./store-option.ts";
+import {
+  type LogRecord,
+  WATCH_CREDIT_BYTES,
+  CLOSE_TIMEOUT_MS,
+  PENDING_CALLS_MAX,
+  SCAN_PAGE_BYTES,
+  type ClientSettings,
+} from "../settings.ts";
 
 export interface PeerOptions {
   /**
@@ -63,12 +71,6 @@ export interface PeerOptions {
    * caught-up voter with the highest priority.
    */
   readonly priority?: number | undefined;
-}
-
-export interface LogRecord {
-  readonly level: "debug" | "info" | "warn" | "error";
-  readonly message: string;
-  readonly fields: Readonly<Record<string, string | number | boolean>>;
 }
 
 export interface HistoryOptions {
@@ -201,24 +203,7 @@ export interface EngineOptions {
 }
 
 /** The settings for the caller's thread. */
-export interface EngineSettings {
-  readonly consistency: Consistency;
-  readonly allowConsistencyOverride: boolean;
-  readonly timeoutMs: number;
-  readonly closeTimeoutMs: number;
-  readonly pendingCallsMax: number;
-  readonly requestBytesMax: number;
-  readonly txnOpsMax: number;
-  /** Maximum size of one log entry's results on this node. */
-  readonly answerBytesMax: number;
-  readonly watchersMax: number;
-  /** Maximum unread bytes that the node sends to one watch. */
-  readonly watchCreditBytes: number;
-  /** Approximate number of bytes that a scan holds at a time. */
-  readonly scanPageBytes: number;
-  /** Minimum TTL of a kept-alive lease. */
-  readonly keptTtlMsMin: number;
-  readonly log: ((record: LogRecord) => void) | undefined;
+export interface EngineSettings extends ClientSettings {
   /** The peer certificate. The thread that opened the node watches its files. */
   readonly linkCertificate: LinkCertificate | undefined;
   /** Whether peer connections use TLS. */
@@ -260,13 +245,6 @@ const KNOWN_HISTORY: ReadonlySet<string> = new Set(["ms", "revisionsMin", "revis
 const FINISH_UPGRADE_AFTER_MS = 86_400_000;
 /** Size at which the WAL rolls over to a new segment. */
 const LOG_SEGMENT_BYTES = 64 << 20;
-/**
- * Per-watch flow control window: the node sends this many bytes of events, then waits for them to
- * be consumed.
- */
-const WATCH_CREDIT_BYTES = 256 << 10;
-/** Approximate size of a scan page. */
-const SCAN_PAGE_BYTES = 256 << 10;
 /** Defaults for `history`. */
 const HISTORY_MS = 3_600_000;
 const HISTORY_REVISIONS_MIN = 10_000;
@@ -313,9 +291,9 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   const { name, consistency = "linearizable", thread = "worker", log } = options;
   const limits = { ...options.limits };
   const bootstrap = isRecord(options.bootstrap) ? { ...options.bootstrap } : options.bootstrap;
-  const { electionTimeoutMs = 1_000, heartbeatMs = 100, timeoutMs = 5_000, closeTimeoutMs = 10_000 } = options;
+  const { electionTimeoutMs = 1_000, heartbeatMs = 100, timeoutMs = 5_000, closeTimeoutMs = CLOSE_TIMEOUT_MS } = options;
   const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS } = options;
-  const { requestBytesMax = REQUEST_BYTES_MAX, pendingCallsMax = 100_000, txnOpsMax = TXN_OPS_MAX } = limits;
+  const { requestBytesMax = REQUEST_BYTES_MAX, pendingCallsMax = PENDING_CALLS_MAX, txnOpsMax = TXN_OPS_MAX } = limits;
   const memory = memoryBounds(usableMemory());
   const { dataBytesMax = memory.dataBytesMax, keysMax = KEYS_MAX, watchersMax = memory.watchersMax } = limits;
   checkNumber(dataBytesMax, "limits.dataBytesMax", { min: 1, max: DATA_BYTES_MAX });

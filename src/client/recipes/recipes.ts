@@ -17,6 +17,7 @@ import { startSingleton } from "./jobs/singleton.ts";
 import { NamedElection } from "./locks/election.ts";
 import { takeLock, tryLock, withLock } from "./locks/locks.ts";
 import { Scope, type RecipeHost } from "./scope.ts";
+import { defineMethods } from "../define-methods.ts";
 
 /**
  * Adds the methods of Recipes to `client`, which must close the returned scope before shutting down
@@ -25,9 +26,7 @@ import { Scope, type RecipeHost } from "./scope.ts";
  */
 export function addRecipes(client: Primitives, host: RecipeHost, parent?: Scope): Scope {
   const scope = new Scope(client, host, parent);
-  // Non-enumerable, like class methods.
-  for (const [name, value] of Object.entries(recipesOf(scope)))
-    Object.defineProperty(client, name, { value, writable: true, configurable: true });
+  defineMethods(client, recipesOf(scope));
   return scope;
 }
 

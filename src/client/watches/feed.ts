@@ -16,6 +16,7 @@ import type { Watched } from "../../node/context/boundary.ts";
 import { FeedEntry, type SharedResponse } from "./feed-entry.ts";
 import type { FeedMember } from "./feed-member.ts";
 import type { LocalWatches, WatchOrder } from "./watches.ts";
+import { WATCH_OUTPUT_BYTES } from "../../core/kv/limits.ts";
 
 /** Limits on a feed's log: overall if any reader batches, and otherwise per reader. */
 const GATHERED_LOG_BYTES_MAX: number = 16 << 20;
@@ -27,8 +28,7 @@ const READER_LOG_BYTES_MAX: number = 256 << 10;
 export const PORTION_REVISIONS_MAX = 1_000;
 const PORTION_BYTES_MAX = 2_097_152;
 export const WHOLE_BYTES_MAX: number = 8 << 20;
-/** Credit that the node charges per message, in addition to its bytes. */
-const MESSAGE_CREDIT_BYTES = 64;
+
 /**
  * If any reader batches, a long pass is followed by a pause of this multiple of its duration, which
  * frees the thread for other calls and lets more revisions be batched.
@@ -513,7 +513,7 @@ export class WatchFeed {
   onWatched(watched: Watched): void {
     const { what, revision, more } = watched;
     if (what === "progress") {
-      this.#watches.pay(this, MESSAGE_CREDIT_BYTES);
+      this.#watches.pay(this, WATCH_OUTPUT_BYTES);
       this.#onProgress(watched);
       return;
     }
@@ -561,5 +561,5 @@ export class WatchFeed {
 }
 
 function creditOf({ watched: { what, bytes } }: FeedEntry): number {
-  return what === "progress" ? 0 : MESSAGE_CREDIT_BYTES + bytes.byteLength;
+  return what === "progress" ? 0 : WATCH_OUTPUT_BYTES + bytes.byteLength;
 }

@@ -173,3 +173,6 @@ export const USER_SCANS_MAX = 2_500;
 export const USER_REVOCATIONS_MAX = 32;
 /** The length of a token's id. */
 export const TOKEN_ID_LENGTH = 16;
+
+/** The credit charged per output in addition to its content. Consumers include it when they return credit. */
+export const WATCH_OUTPUT_BYTES = 64;

@@ -12,7 +12,7 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { REFUSALS } from "../../core/kv/refusals.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { EngineError } from "../../errors.ts";
-import type { OwnWrite } from "../context/replicated-state.ts";
+import type { OwnWrite } from "../context/internal-write.ts";
 
 /**
  * Maximum number of outstanding numbered writes per node. The cluster has capacity for 256 such

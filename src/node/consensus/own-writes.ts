@@ -2,7 +2,7 @@
  * Writes issued by the node itself. They follow the normal write path, but their results go to the
  * issuing component instead of a caller.
  */
-import type { OwnWrite } from "../context/replicated-state.ts";
+import type { OwnWrite } from "../context/internal-write.ts";
 import type { EngineError } from "../../errors.ts";
 import type { CallId } from "../context/boundary.ts";
 

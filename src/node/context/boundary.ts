@@ -508,3 +508,6 @@ export interface NodePort {
   /** Returns the latest revision seen. Present only on ports without shared memory. */
   revision?(): number;
 }
+
+/** The message that a node sends once it is open. */
+export type Opened = FromNode & { readonly kind: "opened" };

@@ -103,3 +103,6 @@ export function unreadBytesOf(answer: FromNode): number {
   // A lease ID is eight bytes.
   return answer.kind === "leases" ? 8 * answer.count : 0;
 }
+
+/** A call that gets exactly one response. */
+export type AnsweredCall = Extract<ToNode, { readonly call: CallId; readonly timeoutMs: number }>;

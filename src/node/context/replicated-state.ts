@@ -13,6 +13,7 @@ import type { EngineError } from "../../errors.ts";
 import type { AccountsDoubt, CallId, FromNode, ToNode } from "./boundary.ts";
 import type { CallHandlers, CallKind } from "./call-table.ts";
 import type { PendingCalls } from "./node-part.ts";
+import type { OwnWrite } from "./internal-write.ts";
 
 /**
  * A committed entry. Without `commands`, only its clock matters. Its bytes must not be modified
@@ -210,15 +211,6 @@ export interface StateRestoring {
   write(bytes: Uint8Array): string | undefined;
   /** Ends the stream. Returns a description of the problem if it is invalid. */
   finish(meta: SnapshotMeta): string | undefined;
-}
-
-export interface OwnWrite {
-  /** A command batch with space reserved for its headers. */
-  readonly record: Uint8Array;
-  readonly commands: number;
-  readonly timeoutMs: number;
-  done(results: Uint8Array): void;
-  failed(error: EngineError): void;
 }
 
 /** How the results of a batch are delivered. The call "write" explains both fields. */

@@ -10,7 +10,7 @@ import { AppPulse } from "./application-pulse.ts";
 import type { FromNode } from "../context/boundary.ts";
 import { HeldSlot, heldMarginMs, momentOf } from "./lease-deadline.ts";
 import { Keeper } from "./lease-keeper.ts";
-import type { OwnWrite } from "../context/replicated-state.ts";
+import type { OwnWrite } from "../context/internal-write.ts";
 
 const idOf = (number: number): string => number.toString(16).padStart(16, "0");
 

@@ -18,7 +18,7 @@ import { AppPulse } from "./application-pulse.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
 import { DeadlineHeap, type Timed } from "./deadline-heap.ts";
 import { HeldSlot, momentOf, type Moment } from "./lease-deadline.ts";
-import type { OwnWrite } from "../context/replicated-state.ts";
+import type { OwnWrite } from "../context/internal-write.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 
 /** Fraction of the TTL, from when the last renewal was sent, after which a lease is renewed. */

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
-import type { LogRecord } from "../../client/options/engine-options.ts";
+import type { LogRecord } from "../../client/settings.ts";
 import { segmentNumber } from "../../storage/log/segment.ts";
 import { SimCluster, type SimNode } from "../../testing/simulated/sim-cluster.ts";
 import { DISK_DIRECTORY } from "../../testing/simulated/sim-disk.ts";

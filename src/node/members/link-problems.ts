@@ -9,13 +9,12 @@ import type { RefusedCaller } from "../../transport/transport.ts";
 import type { FromNode } from "../context/boundary.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import { foundingMembers } from "./founding-list.ts";
+import { withProblems } from "../context/peer-problems.ts";
 
 /** Shorter problems, such as a member restarting, are not logged. */
 const TELL_MS = 3_000;
 /** Maximum number of problems logged per member until it reconnects. */
 const TOLD_MAX = 4;
-/** Maximum number of problems listed in an error. */
-const NAMED_MAX = 3;
 
 /** Members are keyed by ID, or by name until the cluster is bootstrapped. */
 export class LinkProblems {
@@ -120,11 +119,4 @@ export class LinkProblems {
     const member = members.find(({ id }) => id === peer);
     return member === undefined ? undefined : `${member.name} at ${member.address}`;
   }
-}
-
-/** Appends the peer connection problems to a message. */
-export function withProblems(message: string, problems: readonly string[]): string {
-  if (problems.length === 0) return message;
-  const more = problems.length > NAMED_MAX ? `; and ${problems.length - NAMED_MAX} more` : "";
-  return `${message}. There is no connection to ${problems.slice(0, NAMED_MAX).join("; ")}${more}`;
 }

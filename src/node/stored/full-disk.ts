@@ -21,7 +21,7 @@ import { ENTRY_HEADER_BYTES, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
-import type { OwnWrite } from "../context/replicated-state.ts";
+import type { OwnWrite } from "../context/internal-write.ts";
 import type { Snapshots } from "./snapshots.ts";
 
 const RETRY_MS = 1_000;

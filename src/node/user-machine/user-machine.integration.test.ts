@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { after, test } from "node:test";
 import { openLocalRaftNode, type LocalRaftNode } from "../../client/opening/local-raft-node.ts";
 import { resolveRaftOptions } from "../../client/opening/open-raft-node.ts";
-import type { LogRecord } from "../../client/options/engine-options.ts";
+import type { LogRecord } from "../../client/settings.ts";
 import type { RaftNodeOptions } from "../../client/raft-node.ts";
 import { EngineError } from "../../errors.ts";
 import { createNodeClock } from "../../host/node-clock.ts";

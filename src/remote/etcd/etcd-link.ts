@@ -2,7 +2,7 @@
  * A member connection that speaks etcd's protocol, translating node calls into etcd requests and
  * the responses back.
  */
-import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
+import type { AnsweredCall, Call } from "../../node/context/call-table.ts";
 import type { MemberLimits } from "../../api/remote/protocol.ts";
 import { needsOfCall } from "../../client/auth/call-needs.ts";
 import { namingDenied } from "../../client/calls/account-errors.ts";
@@ -11,7 +11,6 @@ import { COMMAND_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limits.ts";
 import { EngineError, messageOf, toWire } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, NodeStatus, ToNode } from "../../node/context/boundary.ts";
-import type { Call } from "../../node/context/call-table.ts";
 import { ANSWER_MESSAGE_BYTES_MAX } from "../grpc/channel.ts";
 import { LinkOutput, noEndpoint, type DialOptions, type LinkListener, type MemberLink } from "../routing/link.ts";
 import { readEtcdAccounts } from "./etcd-auth.ts";

@@ -3,7 +3,7 @@
  * per stream. While the reader has no credit the stream is not read, which applies backpressure to
  * etcd.
  */
-import { WATCHED_CREDIT_BYTES, watchedOf } from "../../api/remote/protocol.ts";
+import { watchedOf } from "../../api/remote/protocol.ts";
 import type { MessageInit, ProtoMessage } from "../../api/schema/messages.ts";
 import { ByteWriter, keyAfter } from "../../core/bytes.ts";
 import { messageOf } from "../../errors.ts";
@@ -17,6 +17,7 @@ import { isEtcdBusy } from "./etcd-failures.ts";
 import { ETCD_PAGE_KEYS } from "./etcd-reads.ts";
 import { etcdKeys } from "./etcd-requests.ts";
 import { packEtcdEvents, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
+import { WATCH_OUTPUT_BYTES } from "../../core/kv/limits.ts";
 
 type Response = ProtoMessage<"etcdserverpb.WatchResponse">;
 
@@ -103,7 +104,7 @@ export class EtcdWatch {
   #tell(fields: Parameters<typeof watchedOf>[1]): void {
     const watched = watchedOf(this.#order.call, fields);
     if (!watched.more) this.#told = Math.max(this.#told ?? 0, watched.revision);
-    this.#creditBytes -= WATCHED_CREDIT_BYTES + watched.bytes.length;
+    this.#creditBytes -= WATCH_OUTPUT_BYTES + watched.bytes.length;
     this.#options.answer(watched);
     this.#armProgress();
   }

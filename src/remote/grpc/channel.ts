@@ -5,7 +5,7 @@
 import { createSecureContext, type ConnectionOptions } from "node:tls";
 import { clientMethod } from "../../api/codec/client-methods.ts";
 import { isAuthOff, isPasswordRefused, isTokenRefused } from "../../api/refused-logins.ts";
-import { readPem } from "../../client/certificates/certificate.ts";
+import { readPem } from "../../host/node-pem.ts";
 import { EngineError, invalidArgument, messageOf } from "../../errors.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { parseEndpoint } from "../../rpc/grpc/address.ts";

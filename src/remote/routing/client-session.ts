@@ -10,7 +10,7 @@ import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { CLIENT_SESSION_PLACE } from "../../core/kv/limits.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import type { Clock } from "../../host/clock.ts";
-import type { OwnWrite } from "../../node/context/replicated-state.ts";
+import type { OwnWrite } from "../../node/context/internal-write.ts";
 import { momentOf } from "../../node/data/lease-deadline.ts";
 
 /** Retry interval if the cluster's session table is full. */

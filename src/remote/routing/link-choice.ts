@@ -3,7 +3,7 @@
  * per call, then any member that has a leader, then any member at all. A connection is abandoned
  * for a better one only once that one has responded.
  */
-import type { LogRecord } from "../../client/options/engine-options.ts";
+import type { LogRecord } from "../../client/settings.ts";
 import type { EngineError } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";

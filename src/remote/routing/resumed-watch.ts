@@ -2,12 +2,12 @@
  * Tracks a watch's position so that it resumes on the next connection without gaps or duplicates,
  * transparently to its reader.
  */
-import { WATCHED_CREDIT_BYTES } from "../../api/remote/protocol.ts";
 import { decodeKv } from "../../core/kv/table/packed-kv.ts";
 import { decodeWatchEvent } from "../../core/kv/watches/event.ts";
 import type { FromNode, Watched } from "../../node/context/boundary.ts";
 import type { Call } from "../../node/context/call-table.ts";
 import type { MemberLink } from "./link.ts";
+import { WATCH_OUTPUT_BYTES } from "../../core/kv/limits.ts";
 
 export class ResumedWatch {
   readonly #order: Call<"watch">;
@@ -82,7 +82,7 @@ export class ResumedWatch {
 
   #passWatched(watched: Watched): Watched | undefined {
     const { what, revision, more, bytes } = watched;
-    this.#creditBytes -= WATCHED_CREDIT_BYTES + bytes.length;
+    this.#creditBytes -= WATCH_OUTPUT_BYTES + bytes.length;
     if (what === "reset" && !more) this.#isInitial = false;
     if (!more && !this.#isInitial) this.#next = Math.max(this.#next ?? 0, revision + 1);
     if (what === "progress") this.#wantsProgress = false;
@@ -105,7 +105,7 @@ export class ResumedWatch {
     for (let i = 0; i < repeated; i++) at = (what === "events" ? decodeWatchEvent(bytes, at) : decodeKv(bytes, at)).next;
     const isDropped = what === "events" && repeated === count;
     // The reader returns credit only for what it receives.
-    this.credit(at + (isDropped ? WATCHED_CREDIT_BYTES : 0));
+    this.credit(at + (isDropped ? WATCH_OUTPUT_BYTES : 0));
     return isDropped ? undefined : { ...watched, bytes: bytes.subarray(at), count: count - repeated };
   }
 }

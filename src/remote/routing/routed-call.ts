@@ -1,5 +1,5 @@
 /** The state of one remote call from start to response, across any number of connections. */
-import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
+import type { AnsweredCall } from "../../node/context/call-table.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
 import { namingLimit, toWire, type EngineError } from "../../errors.ts";
 import type { FromNode } from "../../node/context/boundary.ts";

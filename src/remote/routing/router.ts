@@ -8,12 +8,12 @@
  * router stops sending, waits for the responses to its in-flight changes, and drops the connection.
  * The next connection reauthenticates.
  */
-import type { AnsweredCall } from "../../api/remote/checked-requests.ts";
+import type { AnsweredCall } from "../../node/context/call-table.ts";
 import { STREAM_CALLS_MAX, STREAM_WAIT_MS_MAX } from "../../api/remote/protocol.ts";
 import { EngineError, fromWire, toWire } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../node/context/boundary.ts";
-import type { OwnWrite } from "../../node/context/replicated-state.ts";
+import type { OwnWrite } from "../../node/context/internal-write.ts";
 import { DeadlineHeap } from "../../node/data/deadline-heap.ts";
 import { ClientSession } from "./client-session.ts";
 import { LinkChoice, type LinkChoiceOptions, type LinkUser } from "./link-choice.ts";

@@ -3,7 +3,8 @@
  * code of the node, log, data and client. This class provides the faults; its user decides when and
  * how often to inject them.
  */
-import type { Engine, EngineState } from "../../client/engine.ts";
+import type { Engine } from "../../client/engine.ts";
+import type { EngineState } from "../../client/cluster.ts";
 import { openLocalEngine } from "../../client/opening/local-engine.ts";
 import {
   resolveOptions,

@@ -11,14 +11,8 @@ import { openPrivates } from "../test/open-privates.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { decodeWatchEvent } from "./event.ts";
-import {
-  RESET_BYTES_MAX,
-  RESUME_MS,
-  REVISION_PART_EVENTS,
-  WATCH_OUTPUT_BYTES,
-  type WatchOutput,
-  type WatchRequest,
-} from "./hub.ts";
+import { RESET_BYTES_MAX, RESUME_MS, REVISION_PART_EVENTS, type WatchOutput, type WatchRequest } from "./hub.ts";
+import { WATCH_OUTPUT_BYTES } from "../limits.ts";
 
 function create(revisionsMax = 100): KvMachine {
   return new KvMachine({ table: createSimpleTable(), history: { revisionsMax, bytesMax: 1_000_000_000 } });

@@ -19,13 +19,12 @@ import type { KvMachine } from "../machine/machine.ts";
 import { PART_BOUNDS, WatchCohort, type CohortOutlet, type PartBounds } from "./cohort.ts";
 import { freedAnyway, HELD_LIMITS, RESET_BYTES_MAX, RESET_BYTES_MIN, WatchResets } from "./resets.ts";
 import { Watcher, type WatchOutput, type WatchRequest } from "./watcher.ts";
+import { WATCH_OUTPUT_BYTES } from "../limits.ts";
 
 export { REVISION_PART_EVENTS } from "./cohort.ts";
 export { RESET_BYTES_MAX } from "./resets.ts";
 export type { WatchOutput, WatchRequest } from "./watcher.ts";
 
-/** The credit charged per output in addition to its content. Consumers include it when they return credit. */
-export const WATCH_OUTPUT_BYTES = 64;
 /** The number of records read for one reset before moving on to the next watcher. */
 const TURN_RECORDS = 256;
 /** Maximum number of cohorts catching up at once. Each reads every event from its position to the front. */

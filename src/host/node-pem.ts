@@ -1,0 +1,34 @@
+/** Reads certificates, keys and revocation lists that are given as PEM or as a path. */
+import { readFileSync, statSync } from "node:fs";
+import { invalidArgument, messageOf } from "../errors.ts";
+
+/** The first byte of a DER file. */
+const DER_SEQUENCE = 0x30;
+/** Size limit, large enough for any CA bundle. */
+const FILE_BYTES_MAX = 4 << 20;
+
+/** Returns whether a string is PEM rather than a path. */
+export function isPem(text: string): boolean {
+  return text.includes("-----BEGIN");
+}
+
+/** Returns PEM unchanged, or reads the file at the given path. */
+export function readPem(source: string | Uint8Array, argument: string): string {
+  if (typeof source !== "string" && !(source instanceof Uint8Array)) throw invalidArgument(argument, "it must be a path or PEM");
+  const text = typeof source === "string" ? source : Buffer.from(source).toString("utf8");
+  if (typeof source !== "string" || isPem(text)) return text;
+  try {
+    const found = statSync(text);
+    if (found.size > FILE_BYTES_MAX) throw new RangeError(`${text} is larger than 4 MiB`);
+    const bytes = readFileSync(text);
+    return argument.endsWith(".crl") ? revocationsText(bytes) : bytes.toString("utf8");
+  } catch (cause) {
+    throw invalidArgument(argument, `neither PEM nor a file that can be read: ${messageOf(cause)}`);
+  }
+}
+
+/** Returns a CRL as PEM, converting from DER if necessary. */
+export function revocationsText(bytes: Buffer): string {
+  if (bytes[0] !== DER_SEQUENCE) return bytes.toString("utf8");
+  return `-----BEGIN X509 CRL-----\n${bytes.toString("base64").replace(/(.{64})(?=.)/g, "$1\n")}\n-----END X509 CRL-----\n`;
+}
