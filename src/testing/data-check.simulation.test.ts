@@ -18,7 +18,6 @@ class Checked {
     nodes: 3,
     engine: { timeoutMs: 20_000 },
     node: { dataCheckMs: CHECK_MS },
-    isObserved: false,
   });
 
   /** Starts all members and writes some data. */

@@ -5,6 +5,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { ObservedCluster } from "./observed-cluster.ts";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 import { buildSimulator, type Edit } from "./test/canary-bundle.ts";
 import { simulate, type FoundingSimulationOptions, type SimulateFounding } from "./test/founding-simulation.ts";
@@ -39,7 +40,7 @@ test("a coordinator that loses power after starting its log bootstraps again wit
 });
 
 test("a member that returns with a different disk while the coordinator starts its log is rejected and reports it", async () => {
-  const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+  const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [founder, wiped, other] = cluster.nodes as [SimNode, SimNode, SimNode];
   founder.disk.hangAt("found");
   for (const node of cluster.nodes) cluster.start(node);
@@ -65,7 +66,7 @@ test("a member that returns with a different disk while the coordinator starts i
 test("a list bootstraps no cluster alongside an old cluster's disk, but with all disks empty it bootstraps one that rejects the old disk", async () => {
   for (let seed = 1; seed <= 8; seed++) {
     // The runtime checks assume a single cluster.
-    const cluster = new SimCluster({ seed, nodes: 3, isObserved: false, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+    const cluster = new SimCluster({ seed, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
     const { nodes, scheduler } = cluster;
     const random = cluster.random.split("old disk");
     const stateOf = ({ engine }: SimNode): string | undefined => engine?.state.kind;
@@ -121,7 +122,7 @@ test("a list bootstraps no cluster alongside an old cluster's disk, but with all
 test("if all disks are lost in turn, the members bootstrap a new cluster even though some had started joining the old one", async () => {
   for (let seed = 1; seed <= 5; seed++) {
     const engine = { electionTimeoutMs: 300, heartbeatMs: 30, ifWiped: "replace" } as const;
-    const cluster = new SimCluster({ seed, nodes: 3, isObserved: false, engine });
+    const cluster = new SimCluster({ seed, nodes: 3, engine });
     const { nodes, scheduler } = cluster;
     for (const node of nodes) cluster.start(node);
     // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
@@ -151,7 +152,7 @@ test("if all disks are lost in turn, the members bootstrap a new cluster even th
 const REFUSAL = "the cluster knows you with another data directory";
 
 test("a member waiting for its cluster does not fail if impostors respond for one member and then another", async () => {
-  const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+  const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [first, second, waiting] = cluster.nodes as [SimNode, SimNode, SimNode];
   cluster.start(waiting);
   for (const absent of [first, second, first]) {
@@ -169,7 +170,7 @@ test("a member waiting for its cluster does not fail if impostors respond for on
 });
 
 test("a member with a log does not fail even if impostors respond for all other members", async () => {
-  const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+  const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   const [first, second, left] = cluster.nodes as [SimNode, SimNode, SimNode];
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(3_000);

@@ -5,10 +5,11 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimNode } from "./simulated/sim-cluster.ts";
 
 test("snapshot offers to a follower with a full disk back off, and it accepts one once there is space", async () => {
-  const cluster = new SimCluster({
+  const cluster = new ObservedCluster({
     seed: 7,
     nodes: 3,
     segmentBytes: 4 << 10,

@@ -10,7 +10,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { EngineError } from "../errors.ts";
-import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimNode } from "./simulated/sim-cluster.ts";
 
 const SEED = 5;
 const ROUNDS = 12;
@@ -18,7 +19,7 @@ const ROUNDS = 12;
 const OPERATIONS_MAX = 400;
 
 class Installation {
-  readonly cluster: SimCluster;
+  readonly cluster: ObservedCluster;
   readonly #store: "segments" | "memory";
   #behind: SimNode | undefined;
   #written = 0;
@@ -27,7 +28,7 @@ class Installation {
 
   constructor(store: "segments" | "memory") {
     this.#store = store;
-    this.cluster = new SimCluster({
+    this.cluster = new ObservedCluster({
       seed: SEED,
       nodes: 3,
       segmentBytes: 4 << 10,
@@ -98,7 +99,7 @@ class Installation {
    * Revisions may be missing only before a reset.
    */
   #watch(node: SimNode): void {
-    const { model } = this.cluster.observer!;
+    const { model } = this.cluster.observer;
     const run = async (): Promise<void> => {
       let last = 0;
       for await (const batch of node.engine!.watch({ all: true }, { fromRevision: 2, onGap: "reset" })) {
@@ -116,7 +117,7 @@ class Installation {
   /** Compares the follower's data with the model at the same revision. */
   read(): void {
     const { process, engine } = this.behind;
-    const { model } = this.cluster.observer!;
+    const { model } = this.cluster.observer;
     process?.deliver(() => {
       engine
         ?.range({ prefix: "k/" }, { consistency: "eventual" })
@@ -143,7 +144,7 @@ class Installation {
     await this.until(() => this.isEqual);
     this.read();
     await this.cluster.scheduler.advance(100);
-    assert.equal(this.cluster.observer!.compareStates(this.cluster.inside(this.behind)!.appliedIndex), 3);
+    assert.equal(this.cluster.observer.compareStates(this.cluster.inside(this.behind)!.appliedIndex), 3);
     if (this.#failure !== undefined) throw this.#failure;
   }
 }

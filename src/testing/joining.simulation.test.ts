@@ -5,12 +5,13 @@ import type { LogRecord } from "../client/settings.ts";
 import { FEATURE_LEVEL } from "../core/levels.ts";
 import type { MemberRecord } from "../core/raft/configuration.ts";
 import { decodeJoinAnswer, encodeJoinQuestion } from "../node/frames/join-frames.ts";
-import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimCluster, SimNode } from "./simulated/sim-cluster.ts";
 import { SimMachine, SimProcess } from "./simulated/sim-process.ts";
 
 test("a member logs which peers it is waiting for every five seconds until the cluster is bootstrapped", async () => {
   const records: LogRecord[] = [];
-  const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { log: (record) => records.push(record) } });
+  const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { log: (record) => records.push(record) } });
   const waits = (): readonly string[] =>
     records.filter(({ message }) => message.startsWith("waits for its cluster")).map(({ fields }) => String(fields["waitsFor"]));
   const [n1, n2, n3] = cluster.nodes as [SimNode, SimNode, SimNode];
@@ -56,7 +57,7 @@ function openStranger({ scheduler, network }: SimCluster) {
 }
 
 test("a late request from a dead node does not displace its successor", async () => {
-  const cluster = new SimCluster({ seed: 1, nodes: 3, engine: { ifWiped: "replace" } });
+  const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { ifWiped: "replace" } });
   const { scheduler } = cluster;
   const [n1, n2, n3] = cluster.nodes as [SimNode, SimNode, SimNode];
   for (const node of cluster.nodes) cluster.start(node);
@@ -91,7 +92,7 @@ test("a late request from a dead node does not displace its successor", async ()
 });
 
 test("a newly joined member's address is taken even though the member does not respond yet", async () => {
-  const cluster = new SimCluster({ seed: 1, nodes: 3 });
+  const cluster = new ObservedCluster({ seed: 1, nodes: 3 });
   const { scheduler } = cluster;
   for (const node of cluster.nodes) cluster.start(node);
   await scheduler.advance(5_000);
@@ -110,7 +111,7 @@ for (const joiners of [0, 2]) {
   const how = joiners === 0 ? "were founded with it" : "have joined it";
   test(`if a majority of disks is lost, all members report it and what to do, if they ${how}`, async () => {
     const told = new Map<string, string>();
-    const cluster = new SimCluster({
+    const cluster = new ObservedCluster({
       seed: 1,
       nodes: 3,
       joiners,
@@ -146,7 +147,7 @@ test("a learner that does not catch up is reported once, and stays removed after
   const log = ({ message, fields }: LogRecord): void => {
     if (message === "a learner does not catch up") warnings.push(String(fields["learner"]));
   };
-  const cluster = new SimCluster({ seed: 1, nodes: 2, joiners: 1, engine: { log } });
+  const cluster = new ObservedCluster({ seed: 1, nodes: 2, joiners: 1, engine: { log } });
   const { scheduler } = cluster;
   const [voter, learner] = cluster.nodes as [SimNode, SimNode];
   const done = async <T>(call: Promise<T>, ms = 1_000): Promise<T> => (await Promise.all([call, scheduler.advance(ms)]))[0];

@@ -1,7 +1,8 @@
 /** Tests how much log a member retains, and that it takes no needless snapshots. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimCluster, SimNode } from "./simulated/sim-cluster.ts";
 
 const LIMIT_BYTES = 32 << 10;
 const SEGMENT_BYTES = 8 << 10;
@@ -13,7 +14,7 @@ class Scene {
   follower!: SimNode;
 
   constructor(store: "segments" | "memory") {
-    this.cluster = new SimCluster({
+    this.cluster = new ObservedCluster({
       seed: 7,
       nodes: 3,
       segmentBytes: SEGMENT_BYTES,

@@ -2,7 +2,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Engine } from "../client/engine.ts";
 import { CROWDED, FAILOVERS, RESTARTS } from "./profiles.ts";
-import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimCluster, SimNode } from "./simulated/sim-cluster.ts";
 import { simulate } from "./simulation.ts";
 
 test("with a leader lost every second for ten minutes, kept-alive leases survive and others expire on time", async (context) => {
@@ -38,7 +39,7 @@ class LoneMember {
   readonly node: SimNode;
 
   constructor() {
-    this.cluster = new SimCluster({ seed: 1, nodes: 1, segmentBytes: 4 << 10, node: { snapshotLogBytesMin: 4 << 10 } });
+    this.cluster = new ObservedCluster({ seed: 1, nodes: 1, segmentBytes: 4 << 10, node: { snapshotLogBytesMin: 4 << 10 } });
     this.node = this.cluster.nodes[0]!;
   }
 

@@ -7,7 +7,8 @@ import type { Engine } from "../client/engine.ts";
 import { EngineError } from "../errors.ts";
 import { loadShutdownRecord } from "../storage/log/shutdown-record.ts";
 import { corruptFile } from "./corruption.ts";
-import type { SimCluster, SimFront, SimNode } from "./simulated/sim-cluster.ts";
+import type { ObservedCluster } from "./observed-cluster.ts";
+import type { SimFront, SimNode } from "./simulated/sim-cluster.ts";
 import { DISK_DIRECTORY, HEALTHY_DISK, type DiskSpeed } from "./simulated/sim-disk.ts";
 import { HEALTHY_LINK, type LinkFaults } from "./simulated/sim-network.ts";
 import type { SimRandom } from "./simulated/sim-random.ts";
@@ -31,7 +32,7 @@ export class Nemesis<E extends SimFront = Engine> {
   readonly corrupted: Set<string> = new Set<string>();
   /** Members that were part of a majority with simultaneously full disks. */
   readonly filled: Set<string> = new Set<string>();
-  readonly #cluster: SimCluster<E>;
+  readonly #cluster: ObservedCluster<E>;
   readonly #plan: SwarmPlan;
   readonly #random: SimRandom;
   readonly #failuresSeenAt: number[] = [];
@@ -40,7 +41,7 @@ export class Nemesis<E extends SimFront = Engine> {
   /** A member is shutting down, and its files will be corrupted next. */
   #isCorrupting = false;
 
-  constructor(cluster: SimCluster<E>, plan: SwarmPlan) {
+  constructor(cluster: ObservedCluster<E>, plan: SwarmPlan) {
     this.#cluster = cluster;
     this.#plan = plan;
     this.#random = cluster.random.split("nemesis");
@@ -293,7 +294,7 @@ export class Nemesis<E extends SimFront = Engine> {
     const damaged = new Set([...this.wiped, ...this.corrupted, node.name]);
     // Bootstrap needs every member once. A member whose disk is replaced before then takes part
     // with the new disk.
-    const isFounded = this.#cluster.observer?.isFounded(this.#cluster.founders.length) === true;
+    const isFounded = this.#cluster.observer.isFounded(this.#cluster.founders.length);
     if (!isFounded && !isWiped) return false;
     // Membership changes alter the voters, and with them what counts as a minority.
     return (

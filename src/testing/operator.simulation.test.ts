@@ -4,13 +4,14 @@ import { test } from "node:test";
 import type { Engine } from "../client/engine.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
 import { EngineError, type AnyEngineError } from "../errors.ts";
-import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimCluster, SimNode } from "./simulated/sim-cluster.ts";
 import { createTestCluster } from "./test-cluster.ts";
 
 type Three = readonly [SimNode, SimNode, SimNode];
 
 async function threeMembers(seed: number): Promise<{ readonly cluster: SimCluster; readonly nodes: Three }> {
-  const cluster = new SimCluster({ seed, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+  const cluster = new ObservedCluster({ seed, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
   for (const node of cluster.nodes) cluster.start(node);
   await until(cluster, () => cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"));
   return { cluster, nodes: cluster.nodes as unknown as Three };
@@ -240,7 +241,7 @@ test("a membership change waits for a leader without the node spinning", async (
 
 test("a node becomes the member added for its address, even if the leader is lost meanwhile", async () => {
   for (let seed = 1; seed <= 6; seed++) {
-    const cluster = new SimCluster({ seed, nodes: 4, joiners: 1, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+    const cluster = new ObservedCluster({ seed, nodes: 4, joiners: 1, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
     const [n1, n2, n3, joiner] = cluster.nodes as readonly [SimNode, SimNode, SimNode, SimNode];
     const founders = [n1, n2, n3] as const;
     for (const node of founders) cluster.start(node);
@@ -276,7 +277,7 @@ test("a member with a stale view of the leader does not report a transfer to it 
 });
 
 test("a single member has no target for a leadership transfer", async () => {
-  const cluster = new SimCluster({ seed: 1, nodes: 1 });
+  const cluster = new ObservedCluster({ seed: 1, nodes: 1 });
   const node = cluster.nodes[0]!;
   cluster.start(node);
   await until(cluster, () => node.engine?.state.kind === "ready");

@@ -1,13 +1,14 @@
 /** Tests leader election with member priorities, in virtual time. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimCluster, SimNode } from "./simulated/sim-cluster.ts";
 
 /** Starts a cluster with the given member priorities, and counts leader changes. */
 async function start(
   priorities: readonly number[],
 ): Promise<{ readonly cluster: SimCluster; leader(): string; terms(): number }> {
-  const cluster = new SimCluster({ seed: 3, nodes: priorities.length, priorities });
+  const cluster = new ObservedCluster({ seed: 3, nodes: priorities.length, priorities });
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(40_000);
   return {

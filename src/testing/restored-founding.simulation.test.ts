@@ -9,6 +9,7 @@ import { loadBackup } from "../node/members/restored-member.ts";
 import { EngineError } from "../errors.ts";
 import { Nemesis } from "./nemesis.ts";
 import { ELECTIONS } from "./profiles.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 import { drawPlan } from "./fault-plan.ts";
 import { simulate, type Restored } from "./test/founding-simulation.ts";
@@ -17,7 +18,7 @@ import { simulate, type Restored } from "./test/founding-simulation.ts";
 async function backupOf(seed: number, store: "segments" | "memory"): Promise<Restored> {
   const plan = drawPlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), { ...ELECTIONS, store, faultEveryMs: 100 });
   const { electionTimeoutMs, heartbeatMs } = plan;
-  const cluster = new SimCluster({
+  const cluster = new ObservedCluster({
     seed,
     nodes: 3,
     segmentBytes: 8 << 10,
@@ -61,7 +62,7 @@ async function backupOf(seed: number, store: "segments" | "memory"): Promise<Res
     const node = draw.pick(nodes);
     if (node.process?.isRunning === true) {
       node.process.deliver(() => write(node));
-      const isFilled = passed > 1_000 && cluster.observer!.model.revision > 60;
+      const isFilled = passed > 1_000 && cluster.observer.model.revision > 60;
       if (isFilled && passed % 100 === 0 && node.engine !== undefined)
         node.process.deliver(() => void backUp(node).catch(ignored));
     }
@@ -76,7 +77,7 @@ async function backupOf(seed: number, store: "segments" | "memory"): Promise<Res
     pause: () => Promise.resolve(),
     stop: new Promise<never>(() => {}),
   });
-  return { backup, model: cluster.observer!.model };
+  return { backup, model: cluster.observer.model };
 }
 
 async function* pieces(bytes: Uint8Array): AsyncGenerator<Uint8Array> {

@@ -15,6 +15,7 @@ import { RightsWorkload } from "./workloads/rights-workload.ts";
 import { Nemesis } from "./nemesis.ts";
 import { Operator } from "./operator.ts";
 import { Removals } from "./removals.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
 import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
 import { decodeRaftMessage } from "../transport/message-codec.ts";
 import type { Message } from "../core/raft/message.ts";
@@ -81,7 +82,7 @@ export async function simulate(options: SimulationOptions): Promise<SimulationRe
 class Simulation {
   readonly #options: SimulationOptions;
   readonly #plan: SwarmPlan;
-  readonly #cluster: SimCluster;
+  readonly #cluster: ObservedCluster;
   readonly #workload: Workload;
   readonly #leases: LeaseWorkload;
   readonly #leaseHistory: LeaseHistory;
@@ -98,7 +99,7 @@ class Simulation {
     const plan = drawPlan(draw, options.profile);
     this.#plan = plan;
     const { electionTimeoutMs, heartbeatMs } = plan;
-    this.#cluster = new SimCluster({
+    this.#cluster = new ObservedCluster({
       seed: options.seed,
       nodes: plan.nodes,
       joiners: plan.joiners,
@@ -128,9 +129,9 @@ class Simulation {
       scheduler,
       random: random.split("workload"),
       workload: plan.workload,
-      revision: () => observer?.model.revision ?? 1,
+      revision: () => observer.model.revision,
     });
-    const { model } = observer!;
+    const { model } = observer;
     this.#leaseHistory = new LeaseHistory({ model, clockDrift: plan.clockDrift, promises: plan.leasePromises });
     model.onChange = (change) => this.#leaseHistory.onChange(change, scheduler.now);
     this.#leases = new LeaseWorkload({
@@ -150,7 +151,7 @@ class Simulation {
       plan.rights &&
       new RightsWorkload({ cluster: this.#cluster, workload: this.#workload, plan: plan.rights, clockDrift: plan.clockDrift });
     model.now = () => scheduler.now;
-    observer!.history.rules = {
+    observer.history.rules = {
       ms: plan.historyMs,
       revisionsMin: Math.min(plan.historyRevisionsMin, plan.historyRevisionsMax),
       revisionsMax: plan.historyRevisionsMax,
@@ -218,7 +219,7 @@ class Simulation {
       events: scheduler.events,
       traceHash: scheduler.traceHash,
       operations: this.#workload.counts,
-      revisions: this.#cluster.observer?.model.revision ?? 0,
+      revisions: this.#cluster.observer.model.revision,
       faults: {
         ...this.#nemesis.counts,
         ...this.#operator.counts,
@@ -310,13 +311,13 @@ class Simulation {
     await this.#until("all members apply the same", () => new Set(applied()).size === 1);
     await scheduler.advance(2_000);
     await this.#until("all members apply the same", () => new Set(applied()).size === 1);
-    const compared = this.#cluster.observer?.compareStates(applied()[0] ?? 0) ?? 0;
+    const compared = this.#cluster.observer.compareStates(applied()[0] ?? 0);
     if (compared < this.#healthy().length) throw new LivenessFailure(`only ${compared} members could be compared`);
   }
 
   #check(): void {
     this.#throwUnexpected();
-    const { model } = this.#cluster.observer ?? {};
+    const { model } = this.#cluster.observer;
     if (model === undefined) return;
     for (const node of this.#cluster.nodes) this.#checkDamaged(node);
     this.#rights?.check();
@@ -332,7 +333,7 @@ class Simulation {
       if (!serving.has(watch.node)) watch.isLive = false;
       checkWatch(watch, model);
       checkWatchedAccounts(watch, total);
-      const begins = this.#cluster.observer!.history.readableFrom(Number.POSITIVE_INFINITY);
+      const begins = this.#cluster.observer.history.readableFrom(Number.POSITIVE_INFINITY);
       if ((watch.compactRevision ?? 0) > begins)
         throw new CheckFailure(
           "history kept",
@@ -363,7 +364,7 @@ class Simulation {
 
   /** No client may be told that history starts later than it does on any member. */
   #checkCompacted(): void {
-    const { history } = this.#cluster.observer!;
+    const { history } = this.#cluster.observer;
     for (const operation of this.#workload.operations) {
       const { told, end } = operation;
       if (told?.code === "COMPACTED" && told.revision > history.readableFrom(end))

@@ -6,7 +6,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Engine } from "../client/engine.ts";
 import type { NodeOptions } from "../node/context/node-options.ts";
-import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimCluster, SimNode } from "./simulated/sim-cluster.ts";
 
 const TIMING = { electionTimeoutMs: 300, heartbeatMs: 30 };
 const STALL_MS = 5_000;
@@ -17,7 +18,7 @@ class Stall {
   readonly took = new Map<string, number[]>();
 
   constructor(seed: number, node: Partial<NodeOptions> = {}) {
-    this.cluster = new SimCluster({ seed, nodes: 3, engine: { ...TIMING, timeoutMs: 30_000 }, node, segmentBytes: 8 << 10 });
+    this.cluster = new ObservedCluster({ seed, nodes: 3, engine: { ...TIMING, timeoutMs: 30_000 }, node, segmentBytes: 8 << 10 });
     for (const each of this.cluster.nodes) this.cluster.start(each);
   }
 

@@ -115,7 +115,7 @@ export async function createTestCluster(options: TestClusterOptions = {}): Promi
     if (Object.hasOwn(options.engine ?? {}, name))
       throw invalidArgument(`engine.${name}`, "the cluster decides it for each of its engines");
   const cluster = new VirtualCluster(
-    new SimCluster({ seed, nodes, engine: options.engine ?? {}, isObserved: false }),
+    new SimCluster({ seed, nodes, engine: options.engine ?? {} }),
     seed,
     time,
     Math.max(WAIT_MS_MIN, WAIT_ELECTIONS * (options.engine?.electionTimeoutMs ?? 0)),

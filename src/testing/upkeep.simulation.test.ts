@@ -3,7 +3,8 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { LogRecord } from "../client/settings.ts";
 import type { NodeOptions } from "../node/context/node-options.ts";
-import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimCluster, SimNode } from "./simulated/sim-cluster.ts";
 
 const TIMING = { electionTimeoutMs: 1_000, heartbeatMs: 100 };
 const AFTER: Partial<NodeOptions> = { replaceAfterMs: 20_000, removeAfterMs: 60_000 };
@@ -14,7 +15,7 @@ class Upkept {
 
   constructor(options: { readonly nodes: number; readonly joiners?: number; readonly node?: Partial<NodeOptions> }) {
     const engine = { ...TIMING, log: (record: LogRecord) => this.records.push(record) };
-    this.cluster = new SimCluster({ seed: 1, ...options, engine, node: { ...AFTER, ...options.node } });
+    this.cluster = new ObservedCluster({ seed: 1, ...options, engine, node: { ...AFTER, ...options.node } });
   }
 
   /** Starts the initial members, then the others, and waits until all are ready. */

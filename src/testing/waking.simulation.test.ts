@@ -5,14 +5,15 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Engine } from "../client/engine.ts";
-import { SimCluster, type SimNode } from "./simulated/sim-cluster.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimCluster, SimNode } from "./simulated/sim-cluster.ts";
 
 const HEARTBEAT_MS = 1_500;
 const PROMPT_MS = 100;
 
 async function start(nodes: number): Promise<SimCluster> {
   const engine = { electionTimeoutMs: 10 * HEARTBEAT_MS, heartbeatMs: HEARTBEAT_MS, timeoutMs: 100_000 };
-  const cluster = new SimCluster({ seed: 1, nodes, engine });
+  const cluster = new ObservedCluster({ seed: 1, nodes, engine });
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(60 * HEARTBEAT_MS);
   return cluster;

@@ -3,7 +3,8 @@ import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import type { LogRecord } from "../../client/settings.ts";
 import { segmentNumber } from "../../storage/log/segment.ts";
-import { SimCluster, type SimNode } from "../../testing/simulated/sim-cluster.ts";
+import { ObservedCluster } from "../../testing/observed-cluster.ts";
+import type { SimNode } from "../../testing/simulated/sim-cluster.ts";
 import { DISK_DIRECTORY } from "../../testing/simulated/sim-disk.ts";
 
 const VALUE = "acknowledged";
@@ -15,7 +16,7 @@ const VALUE = "acknowledged";
 async function afterCorruption(ifWiped: "refuse" | "replace", stop: "close" | "crash") {
   const logs: LogRecord[] = [];
   const engine = { electionTimeoutMs: 300, heartbeatMs: 30, ifWiped, log: (record: LogRecord) => void logs.push(record) };
-  const cluster = new SimCluster({ seed: 3, nodes: 3, engine });
+  const cluster = new ObservedCluster({ seed: 3, nodes: 3, engine });
   const { scheduler, nodes } = cluster;
   const until = async (holds: () => boolean): Promise<void> => {
     const deadline = scheduler.now + 30_000;

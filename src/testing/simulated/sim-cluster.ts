@@ -25,8 +25,6 @@ import type { NodeOptions } from "../../node/context/node-options.ts";
 import { writeRestoredMember, type LoadedBackup } from "../../node/members/restored-member.ts";
 import { loadIdentity } from "../../storage/identity-file.ts";
 import { openStorage } from "../../storage/thread/disk-client.ts";
-import { ClusterObserver } from "../checkers/cluster-observer.ts";
-import { ObservedStorage } from "./observed-storage.ts";
 import { delayPort } from "./sim-boundary.ts";
 import { DISK_DIRECTORY, SimDisk } from "./sim-disk.ts";
 import { SimNetwork, type Stranger } from "./sim-network.ts";
@@ -68,8 +66,6 @@ export interface SimClusterOptions<E extends SimFront = Engine> {
   readonly kind?: SimFrontKind<E>;
   /** A member whose disk is empty restores this backup before it opens. */
   readonly restored?: LoadedBackup;
-  /** If false, no invariants are checked while the cluster runs, as application tests require. */
-  readonly isObserved?: boolean;
 }
 
 /** One machine, and what runs on it. */
@@ -99,7 +95,6 @@ export class SimCluster<E extends SimFront = Engine> {
   readonly scheduler: SimScheduler = new SimScheduler();
   readonly random: SimRandom;
   readonly network: SimNetwork;
-  readonly observer: ClusterObserver | undefined;
   readonly nodes: readonly SimNode<E>[];
   /** Called within the process when a node is open. */
   onOpened: ((node: SimNode<E>, engine: E) => void) | undefined;
@@ -140,13 +135,6 @@ export class SimCluster<E extends SimFront = Engine> {
       openingError: undefined,
       look: undefined,
     }));
-    if (options.isObserved !== false) {
-      const observer = new ClusterObserver();
-      this.observer = observer;
-      observer.onMember = (name, id) => (this.node(name).memberId = id);
-      this.network.observe = (from, to, _, frame) => observer.onFrame(from.name, to, frame);
-      this.scheduler.afterEvent = () => observer.look();
-    }
   }
 
   /** The initial members, which bootstrap the cluster. */
@@ -198,7 +186,7 @@ export class SimCluster<E extends SimFront = Engine> {
     if (node.process === undefined) return;
     this.scheduler.note(`${node.name} loses power`);
     node.powerLosses++;
-    this.#end(node);
+    this.endProcess(node);
     node.disk.crash();
   }
 
@@ -206,7 +194,7 @@ export class SimCluster<E extends SimFront = Engine> {
   kill(node: SimNode<E>): void {
     if (node.process === undefined) return;
     this.scheduler.note(`${node.name} is killed`);
-    this.#end(node);
+    this.endProcess(node);
     node.disk.endProcess();
   }
 
@@ -230,7 +218,6 @@ export class SimCluster<E extends SimFront = Engine> {
     this.scheduler.note(`${node.name} gets an empty disk`);
     node.disk.wipe();
     node.memberId = "";
-    this.observer?.wiped(node.name);
   }
 
   /** Returns the identity that the member would have after a power loss now, or undefined. */
@@ -271,34 +258,26 @@ export class SimCluster<E extends SimFront = Engine> {
     node.process?.wake(random);
   }
 
-  #end(node: SimNode<E>): void {
+  protected endProcess(node: SimNode<E>): void {
     node.process?.kill();
     node.process = undefined;
     node.engine = undefined;
     node.look = undefined;
-    this.observer?.closed(node.name);
   }
 
-  #environment(node: SimNode<E>, process: SimProcess): Environment {
-    const told = this.observer?.open(node.machine, node.memberId);
+  protected createEnvironment(node: SimNode<E>, process: SimProcess): Environment {
     return {
       clock: process.clock,
       // The clock restarts after a power loss, which makes earlier readings meaningless.
       clockOrigin: `${node.name} ${node.powerLosses}`,
       random: this.random.split(`node ${node.name} ${node.boot}`),
-      openStorage: async ({ isCorrupt }) => {
-        const storage = await openStorage({ port: node.disk.open(process), tailHost: node.disk.tailHost(process), isCorrupt });
-        if (told === undefined) return storage;
-        if (isCorrupt) this.observer!.wiped(node.name);
-        told.onRecovered(isCorrupt ? { identity: undefined, log: undefined } : storage.recovered);
-        return new ObservedStorage(storage, told);
-      },
+      openStorage: ({ isCorrupt }) =>
+        openStorage({ port: node.disk.open(process), tailHost: node.disk.tailHost(process), isCorrupt }),
       createTransport: (hello, events) =>
         Promise.resolve(this.network.open({ process, address: addressOf(node.name), hello, events })),
       ...(this.#kind.openStateMachine === undefined ? {} : { openStateMachine: this.#kind.openStateMachine }),
       observe: (look) => {
         if (node.process === process) node.look = look;
-        told?.observe(look);
       },
     };
   }
@@ -335,7 +314,7 @@ export class SimCluster<E extends SimFront = Engine> {
     });
     if (this.#options.restored !== undefined) await this.#restore(node, process, this.#options.restored);
     const priority = this.#options.priorities?.[this.nodes.indexOf(node)] ?? 0;
-    const port = await openInlineNode(this.#environment(node, process), { ...nodeOptions, ...this.#options.node, priority });
+    const port = await openInlineNode(this.createEnvironment(node, process), { ...nodeOptions, ...this.#options.node, priority });
     const delays = this.random.split(`boundary ${node.name} ${node.boot}`);
     const ids = this.random.split(`application ${node.name} ${node.boot}`);
     return this.#kind.open(

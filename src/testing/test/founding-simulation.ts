@@ -12,6 +12,7 @@ import type { Identity } from "../../node/context/node-context.ts";
 import type { LoadedBackup } from "../../node/members/restored-member.ts";
 import { EngineError } from "../../errors.ts";
 import { type DataModel, CheckFailure } from "../checkers/history.ts";
+import { ObservedCluster } from "../observed-cluster.ts";
 import { SimCluster, type SimNode } from "../simulated/sim-cluster.ts";
 import { HEALTHY_DISK } from "../simulated/sim-disk.ts";
 import { HEALTHY_LINK } from "../simulated/sim-network.ts";
@@ -64,7 +65,7 @@ const LOOK_MS = 300;
 export const simulate: SimulateFounding = (options) => new FoundingSimulation(options).run();
 
 class FoundingSimulation {
-  readonly cluster: SimCluster;
+  readonly cluster: ObservedCluster;
   readonly #random: SimRandom;
   readonly #everyMs: number;
   readonly #attackMs: number;
@@ -80,7 +81,7 @@ class FoundingSimulation {
 
   constructor({ seed, nodes, restored, isFounderCut = false, trace }: FoundingSimulationOptions) {
     const draw = new SimCluster({ seed, nodes: 0 }).random.split("founding");
-    this.cluster = new SimCluster({
+    this.cluster = new ObservedCluster({
       seed,
       nodes: nodes ?? draw.pick([3, 3, 5]),
       clockDrift: 0.01,
@@ -89,10 +90,10 @@ class FoundingSimulation {
       ...(restored === undefined ? {} : { restored: restored.backup }),
     });
     const { scheduler, observer } = this.cluster;
-    observer!.onBeginning = (name, what) => this.#strikeAt(name, what);
+    observer.onBeginning = (name, what) => this.#strikeAt(name, what);
     scheduler.onTrace = trace;
     for (let revision = 2; restored !== undefined && revision <= restored.backup.description.revision; revision++)
-      observer!.model.apply(restored.model.change(revision)!);
+      observer.model.apply(restored.model.change(revision)!);
     this.#random = draw;
     this.#isFounderCut = isFounderCut;
     this.#restored = restored;
@@ -135,7 +136,7 @@ class FoundingSimulation {
       wipes: this.#wipes,
       foundingsLost: this.#foundingsLost,
       refused: nodes.filter((node) => this.#isRefused(node)).length,
-      rounds: this.cluster.observer!.clusters.size,
+      rounds: this.cluster.observer.clusters.size,
     };
   }
 

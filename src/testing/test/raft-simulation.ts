@@ -13,6 +13,7 @@ import { EngineError } from "../../errors.ts";
 import { TallyMachine, type TallyAnswer } from "../../node/user-machine/test/tally-machine.ts";
 import { CheckFailure } from "../checkers/history.ts";
 import { Nemesis } from "../nemesis.ts";
+import { ObservedCluster } from "../observed-cluster.ts";
 import { SimCluster, type SimFrontKind, type SimNode } from "../simulated/sim-cluster.ts";
 import { LivenessFailure } from "../simulation.ts";
 import { drawPlan, type SwarmPlan, type SwarmProfile } from "../fault-plan.ts";
@@ -78,7 +79,7 @@ class RaftSimulation {
     const plan = drawPlan(draw, profile);
     this.#plan = plan;
     const { electionTimeoutMs, heartbeatMs, snapshotLogBytesMin, segmentBytes, clockDrift, nodes } = plan;
-    this.#cluster = new SimCluster<RaftNode>({
+    this.#cluster = new ObservedCluster<RaftNode>({
       seed,
       nodes,
       clockDrift,

@@ -17,6 +17,7 @@ import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import type { FromNode, NodePort } from "../../node/context/boundary.ts";
 import { CheckFailure } from "../checkers/history.ts";
 import { Nemesis } from "../nemesis.ts";
+import { ObservedCluster } from "../observed-cluster.ts";
 import { SimCluster, type SimFront, type SimNode } from "../simulated/sim-cluster.ts";
 import type { SimRandom } from "../simulated/sim-random.ts";
 import { LivenessFailure } from "../simulation.ts";
@@ -256,7 +257,7 @@ class SessionSimulation {
     const plan = drawPlan(new SimCluster({ seed, nodes: 0 }).random.split("plan"), profile);
     this.#plan = plan;
     const { electionTimeoutMs, heartbeatMs, snapshotLogBytesMin, segmentBytes, clockDrift, nodes, store } = plan;
-    this.#cluster = new SimCluster<Front>({
+    this.#cluster = new ObservedCluster<Front>({
       seed,
       nodes,
       clockDrift,

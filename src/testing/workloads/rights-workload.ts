@@ -13,7 +13,8 @@ import { EngineError } from "../../errors.ts";
 import type { Operation } from "../checkers/history.ts";
 import { checkRights, RIGHTS_PREFIX, type Right, type RightUse } from "../checkers/rights-checker.ts";
 import { SimClients } from "../simulated/sim-clients.ts";
-import type { SimCluster, SimNode } from "../simulated/sim-cluster.ts";
+import type { ObservedCluster } from "../observed-cluster.ts";
+import type { SimNode } from "../simulated/sim-cluster.ts";
 import type { SimRandom } from "../simulated/sim-random.ts";
 import type { Workload } from "./workload.ts";
 
@@ -40,7 +41,7 @@ export class RightsWorkload {
   readonly counts = { rightRevoked: 0, userServed: 0, userDenied: 0 };
   readonly #rights: Right[] = [];
   readonly #clockDrift: number;
-  readonly #cluster: SimCluster;
+  readonly #cluster: ObservedCluster;
   readonly #workload: Workload;
   readonly #plan: RightsPlan;
   readonly #random: SimRandom;
@@ -49,7 +50,7 @@ export class RightsWorkload {
   #names = 0;
 
   constructor(options: {
-    readonly cluster: SimCluster;
+    readonly cluster: ObservedCluster;
     readonly workload: Workload;
     readonly plan: RightsPlan;
     readonly clockDrift: number;
@@ -70,7 +71,7 @@ export class RightsWorkload {
   /** Throws CheckFailure if there has been a violation so far. */
   check(): void {
     const promises = { clockDrift: this.#clockDrift, watchEndsMsMax: this.#plan.watchEndsMsMax };
-    checkRights(this.#rights, this.#cluster.observer!.model, promises);
+    checkRights(this.#rights, this.#cluster.observer.model, promises);
   }
 
   /** Starts user calls in a node's process. They continue as long as it lives. */
@@ -207,7 +208,7 @@ export class RightsWorkload {
         beside?.(node, engine);
         return changed.catch((error: unknown) => {
           const isDone = EngineError.is(error) && ["ALREADY_EXISTS", "NOT_FOUND", "REFUSED"].includes(error.code);
-          if (isDone) return this.#cluster.observer!.model.revision;
+          if (isDone) return this.#cluster.observer.model.revision;
           throw error;
         });
       });

@@ -49,7 +49,7 @@ class Day {
   #uncheckedTickMs = DAY_TICK_MS;
 
   constructor(seed: number) {
-    this.#cluster = new SimCluster({ seed, nodes: 5, clockDrift: 0.02, isObserved: false, engine: TIMING, node: SHORT_MEMORY });
+    this.#cluster = new SimCluster({ seed, nodes: 5, clockDrift: 0.02, engine: TIMING, node: SHORT_MEMORY });
     this.#random = this.#cluster.random.split("day");
     this.#cluster.onOpened = (node, engine) => {
       const owner = `${node.name}/${node.boot}`;

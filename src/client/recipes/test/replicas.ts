@@ -1,6 +1,6 @@
 /** Three simulated members for recipe tests. Time advances only in advance() and wait(). */
 import type { TestContext } from "node:test";
-import { SimCluster } from "../../../testing/simulated/sim-cluster.ts";
+import type { SimCluster } from "../../../testing/simulated/sim-cluster.ts";
 import { WALL_EPOCH_MS } from "../../../testing/simulated/sim-process.ts";
 import type { Engine } from "../../engine.ts";
 
@@ -10,7 +10,7 @@ const NAMES = ["n1", "n2", "n3"];
 export class Replicas extends SimCluster {
   static async open(context: TestContext): Promise<Replicas> {
     // The last member is the leader, so faults on the first two cause no election.
-    const replicas = new Replicas({ seed: 14, nodes: NAMES.length, priorities: [0, 0, 1], isObserved: false });
+    const replicas = new Replicas({ seed: 14, nodes: NAMES.length, priorities: [0, 0, 1] });
     for (const node of replicas.nodes) replicas.start(node);
     context.after(() => {
       for (const node of replicas.nodes) replicas.kill(node);
