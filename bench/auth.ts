@@ -5,8 +5,8 @@
  */
 import { generateKeyPairSync } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
-import { Servers } from "#servers";
-import { WireClient, type Ending } from "#wire";
+import { Servers } from "../src/server/test/servers.ts";
+import { WireClient, type Ending } from "../src/server/test/wire.ts";
 import type { Setting } from "./interruptions.ts";
 import { keyIndex, runLoad } from "./load.ts";
 import { median, round, summarize } from "./report.ts";

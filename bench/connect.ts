@@ -1,5 +1,5 @@
 /** Measures client-side CPU time per remote call, comparing connect() with npm's etcd3. */
-import { Servers } from "#servers";
+import { Servers } from "../src/server/test/servers.ts";
 import { connect } from "d-engine/client";
 import { Etcd3 } from "etcd3";
 import type { Setting } from "./interruptions.ts";

@@ -4,11 +4,11 @@
  */
 import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
-import { packAccountChange, readAccountChange, type AccountChange } from "#accounts/account-change";
-import { Accounts } from "#accounts/accounts";
-import { createCaller, type Caller } from "#accounts/caller";
-import type { Grant } from "#accounts/grants";
-import { judge, type Need } from "#accounts/judge";
+import { packAccountChange, readAccountChange, type AccountChange } from "../src/core/kv/accounts/account-change.ts";
+import { Accounts } from "../src/core/kv/accounts/accounts.ts";
+import { createCaller, type Caller } from "../src/core/kv/accounts/caller.ts";
+import type { Grant } from "../src/core/kv/accounts/grants.ts";
+import { judge, type Need } from "../src/core/kv/accounts/judge.ts";
 import type { Setting } from "./interruptions.ts";
 import { round, summarize } from "./report.ts";
 

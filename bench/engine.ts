@@ -1,5 +1,5 @@
 /** Starts a one- or three-member cluster of child processes for benchmarking. */
-import { ProcessCluster, type ClusterOptions } from "#process-cluster";
+import { ProcessCluster, type ClusterOptions } from "../test/support/process-cluster.ts";
 import type { Members, Request } from "./work.ts";
 
 export type Mode = "durable" | "relaxed" | "slow" | "memory" | "timed";

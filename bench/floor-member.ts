@@ -14,7 +14,7 @@ import fs from "node:fs";
 import net from "node:net";
 import path from "node:path";
 import { crc32 } from "node:zlib";
-import { serveOrders } from "#process-cluster";
+import { serveOrders } from "../test/support/process-cluster.ts";
 import { APPEND, countFrame, onFrames, ROUND } from "./floor-frame.ts";
 import { keyIndex, makeKeys, runLoad } from "./load.ts";
 import { cpuUs, VALUE_BYTES, type Request } from "./work.ts";

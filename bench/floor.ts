@@ -1,5 +1,5 @@
 /** Starts the three floor processes, which are measured the same way as the engine's members. */
-import { NodeProcess } from "#process-cluster";
+import { NodeProcess } from "../test/support/process-cluster.ts";
 import type { Member, Request } from "./work.ts";
 
 export interface Floor {

@@ -4,7 +4,7 @@
  *   node lock-member.js OPTIONS        the options of Engine.open, as JSON
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { serveOrders, type CommonOrder } from "#process-cluster";
+import { serveOrders, type CommonOrder } from "../test/support/process-cluster.ts";
 import { Engine, type EngineOptions } from "d-engine";
 import { runLoad } from "./load.ts";
 

@@ -3,8 +3,8 @@
  * latency.
  */
 import { spawnSync } from "node:child_process";
-import { ProcessCluster, type NodeProcess } from "#process-cluster";
-import { Servers } from "#servers";
+import { ProcessCluster, type NodeProcess } from "../test/support/process-cluster.ts";
+import { Servers } from "../src/server/test/servers.ts";
 import { Etcd3 } from "etcd3";
 import type { Setting } from "./interruptions.ts";
 import { runLoad, type LoadResult } from "./load.ts";

@@ -4,8 +4,8 @@
  */
 import { availableParallelism } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Servers } from "#servers";
-import { WireClient } from "#wire";
+import { Servers } from "../src/server/test/servers.ts";
+import { WireClient } from "../src/server/test/wire.ts";
 import type { Setting } from "./interruptions.ts";
 import { round, summarize } from "./report.ts";
 

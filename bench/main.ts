@@ -12,7 +12,7 @@ import { closeSync, fdatasyncSync, mkdtempSync, openSync, rmSync, writeFileSync,
 import os from "node:os";
 import path from "node:path";
 import { parseArgs } from "node:util";
-import type { Leadership } from "#process-cluster";
+import type { Leadership } from "../test/support/process-cluster.ts";
 import { comparisons } from "./against.ts";
 import { measureAuth } from "./auth.ts";
 import { measureConnect } from "./connect.ts";

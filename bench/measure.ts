@@ -1,5 +1,5 @@
 /** Runs workloads on the engine or a floor and measures their cost. */
-import { leaderOf } from "#process-cluster";
+import { leaderOf } from "../test/support/process-cluster.ts";
 import type { LoadResult } from "./load.ts";
 import type { Member, Operation, Watchers } from "./work.ts";
 

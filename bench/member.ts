@@ -3,7 +3,7 @@
  *
  *   node member.js OPTIONS        the options of Engine.open, as JSON
  */
-import { serveOrders } from "#process-cluster";
+import { serveOrders } from "../test/support/process-cluster.ts";
 import { Engine, type EngineOptions } from "d-engine";
 import { runBackedUpLoad } from "./backed-up-load.ts";
 import { keyIndex, makeKey, makeKeys, runLoad } from "./load.ts";

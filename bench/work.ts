@@ -1,5 +1,5 @@
 /** Requests from the benchmark's main process to a member of the engine or a floor. */
-import type { CommonOrder, NodeProcess, ProcessCluster } from "#process-cluster";
+import type { CommonOrder, NodeProcess, ProcessCluster } from "../test/support/process-cluster.ts";
 
 /** The operation that each call performs. `txn` compares one key and writes it. */
 export type Operation = "put" | "increment" | "txn" | "linearizable" | "lease" | "eventual";

@@ -48,7 +48,7 @@ jobs:
       - if: matrix.script == 'test:interop'
         uses: actions/setup-go@v6
         with:
-          go-version-file: src/server/test/peers/etcd/go.mod
+          go-version-file: test/interop/peers/etcd/go.mod
           cache: false
       - if: matrix.script == 'test:interop'
         uses: actions/cache@v4

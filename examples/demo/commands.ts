@@ -1,5 +1,5 @@
 /** Carries out the commands of the demo. Each command is one line. */
-import { OrderFailure } from "#process-cluster";
+import { OrderFailure } from "../../test/support/process-cluster.ts";
 import type { Answers, DemoCluster, DemoNode, PlainKeyValue } from "./protocol.ts";
 import { tour } from "./tour.ts";
 

@@ -11,7 +11,7 @@ import { fstatSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
-import { ProcessCluster } from "#process-cluster";
+import { ProcessCluster } from "../../test/support/process-cluster.ts";
 import { Commands, help } from "./commands.ts";
 import type { Answers, DemoCluster, Order } from "./protocol.ts";
 import { tour } from "./tour.ts";

@@ -4,7 +4,7 @@
  *
  *   node node.js OPTIONS        the options of Engine.open, as JSON
  */
-import { serveOrders, tell } from "#process-cluster";
+import { serveOrders, tell } from "../../test/support/process-cluster.ts";
 import { Engine, EngineError, type EngineOptions, type KeyValue } from "d-engine";
 import type { Answers, Order, PlainKeyValue } from "./protocol.ts";
 

@@ -1,5 +1,5 @@
 /** The orders of the demo's main process to its nodes, and their answers. */
-import type { CommonOrder, Leadership, NodeProcess, ProcessCluster } from "#process-cluster";
+import type { CommonOrder, Leadership, NodeProcess, ProcessCluster } from "../../test/support/process-cluster.ts";
 
 export interface PlainKeyValue {
   readonly key: string;

@@ -2,7 +2,7 @@
  * Shows by itself what three nodes do. They write, and one has a watch. Then the leader is killed,
  * and another node takes over. At the end no acknowledged write is missing.
  */
-import { OrderFailure } from "#process-cluster";
+import { OrderFailure } from "../../test/support/process-cluster.ts";
 import type { Answers, DemoCluster, DemoNode } from "./protocol.ts";
 
 type Print = (line: string) => void;

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import type { Client, ConnectOptions, WatchBatch } from "../index.ts";
-import { buildSimulator } from "../testing/test/canary-bundle.ts";
+import { buildSimulator } from "../../test/simulation/mutants/canary-bundle.ts";
 import { createTestCluster, type TestCluster } from "../testing/test-cluster.ts";
 import { simulate } from "./test/counting-simulation.ts";
 

@@ -6,7 +6,7 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { buildEdited } from "../testing/test/canary-bundle.ts";
+import { buildEdited } from "../../test/simulation/mutants/canary-bundle.ts";
 
 const rounds = Number(process.env["SERVER_FUZZ_ROUNDS"] ?? 15);
 const firstSeed = Number(process.env["SERVER_FUZZ_SEED"] ?? 1);

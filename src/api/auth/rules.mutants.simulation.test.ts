@@ -1,7 +1,7 @@
 /** Mutants of the authorization rules, each of which the reference model must detect. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { buildSimulator, type Edit } from "../../testing/test/canary-bundle.ts";
+import { buildSimulator, type Edit } from "../../../test/simulation/mutants/canary-bundle.ts";
 import type { simulate } from "./test/decisions.ts";
 
 const accounts = (file: string, find: string, replace: string): Edit => ({ file: `core/kv/accounts/${file}`, find, replace });

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { createTestCluster } from "../../testing/test-cluster.ts";
-import { buildEdited } from "../../testing/test/canary-bundle.ts";
+import { buildEdited } from "../../../test/simulation/mutants/canary-bundle.ts";
 
 const FOUNDED_AT_LEVEL_1 = {
   file: "node/members/founding.ts",

@@ -4,7 +4,7 @@
  */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { buildSimulator, type Edit } from "../../testing/test/canary-bundle.ts";
+import { buildSimulator, type Edit } from "../../../test/simulation/mutants/canary-bundle.ts";
 import type { DayPromise } from "./test/day-ledger.ts";
 import { DAY_FAULTS, simulate } from "./test/day.ts";
 

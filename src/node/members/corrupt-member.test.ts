@@ -3,7 +3,7 @@ import { test } from "node:test";
 import { isDeepStrictEqual } from "node:util";
 import type { LogRecord } from "../../client/settings.ts";
 import { segmentNumber } from "../../storage/log/segment.ts";
-import { ObservedCluster } from "../../testing/observed-cluster.ts";
+import { ObservedCluster } from "../../../test/simulation/observed-cluster.ts";
 import type { SimNode } from "../../testing/simulated/sim-cluster.ts";
 import { DISK_DIRECTORY } from "../../testing/simulated/sim-disk.ts";
 

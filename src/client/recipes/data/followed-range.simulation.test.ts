@@ -1,7 +1,7 @@
 /** Simulates views under faults. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { buildSimulator } from "../../../testing/test/canary-bundle.ts";
+import { buildSimulator } from "../../../../test/simulation/mutants/canary-bundle.ts";
 import { simulate } from "./test/view-simulation.ts";
 
 test("views match the store at their revision while members crash, pause and are partitioned", async () => {

@@ -1,0 +1,155 @@
+/**
+ * Starts a real etcd or a d-engine build with the same flags, as one or three members. Each member
+ * is a process with on-disk data and OS-assigned ports. CPU time and memory usage are read from
+ * Linux's /proc.
+ */
+import { spawnSync } from "node:child_process";
+import { cpSync, readdirSync, readFileSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { RpcClient } from "../../src/rpc/index.ts";
+import { Servers } from "../../src/server/test/servers.ts";
+import { isOfLeader, STATUS } from "./etcd-messages.ts";
+
+/** One of the servers being compared. */
+export interface Side {
+  readonly name: "etcd" | "before" | "this";
+  /** Path of an etcd binary or of a build's main.js. */
+  readonly program: string;
+}
+
+/** Returns the side for the built checkout in this directory. */
+export function sideOfBuild(name: Side["name"], checkout: string): Side {
+  return { name, program: path.resolve(checkout, "dist/cli/main.js") };
+}
+
+export const canRun = (program: string, argument = "--version"): boolean =>
+  spawnSync(program, [argument], { stdio: "ignore" }).status === 0;
+
+/**
+ * Returns the etcd specified by NEWEST_ETCD. If that is unset, builds etcd 3.7 into `directory`
+ * with Go, or falls back to the system's etcd without Go. Returns undefined if there is none.
+ */
+export function findEtcd(directory: string): Side | undefined {
+  // oxlint-disable-next-line node/no-process-env -- the tests name their etcd in the same way
+  const named = process.env["NEWEST_ETCD"];
+  if (named !== undefined) return { name: "etcd", program: named };
+  const built = path.join(directory, "etcd-peer");
+  if (canRun("go", "version")) {
+    process.stderr.write("building etcd with Go; the first time, that takes some minutes\n");
+    const cwd = fileURLToPath(new URL("../../../src/server/test/peers/etcd", import.meta.url));
+    spawnSync("go", ["build", "-o", built, "."], { cwd, stdio: ["ignore", "ignore", "inherit"] });
+  }
+  const program = [built, "etcd"].find((each) => canRun(each));
+  return program === undefined ? undefined : { name: "etcd", program };
+}
+
+/** Returns the version, for example "3.4.23" or "0.1.0". */
+export function versionOf({ name, program }: Side): string {
+  const [command = "", ...args] = name === "etcd" ? [program] : [process.execPath, program];
+  const { stdout } = spawnSync(command, [...args, "--version"], { encoding: "utf8" });
+  return (name === "etcd" ? /etcd Version: (\S+)/ : /d-engine: (\S+)/).exec(stdout)?.[1] ?? "?";
+}
+
+export interface PeerStart {
+  readonly members: 1 | 3;
+  /** Parent of the data directories. */
+  readonly directory: string;
+  /** A data directory to copy as the member's initial state. */
+  readonly copyOf?: string;
+}
+
+/** The cluster of one side. */
+export class Peer {
+  readonly side: Side;
+  readonly #servers: Servers;
+  readonly #ends: readonly (() => unknown)[];
+
+  private constructor(side: Side, servers: Servers, ends: readonly (() => unknown)[]) {
+    this.side = side;
+    this.#servers = servers;
+    this.#ends = ends;
+  }
+
+  static async start(side: Side, { members, directory, copyOf }: PeerStart): Promise<Peer> {
+    const ends: (() => unknown)[] = [];
+    const options = {
+      directoryPrefix: path.join(directory, `${side.name}-`),
+      flags: () => ["--quota-backend-bytes", String(2 ** 32)],
+      prepare: (data: string) => copyOf !== undefined && cpSync(copyOf, data, { recursive: true }),
+    };
+    try {
+      const context = { after: (end: () => unknown) => ends.push(end) };
+      return new Peer(side, await Servers.start(context, side.program, members, options), ends);
+    } catch (error) {
+      await Promise.all(ends.map((end) => end()));
+      throw error;
+    }
+  }
+
+  /** Starts a cluster, passes it to `run`, and stops it. */
+  static async with<T>(side: Side, start: PeerStart, run: (peer: Peer) => Promise<T>): Promise<T> {
+    const peer = await Peer.start(side, start);
+    try {
+      return await run(peer);
+    } finally {
+      await peer.stop();
+    }
+  }
+
+  /** Returns the client port of the leader. */
+  async leaderPort(): Promise<number> {
+    for (let attempt = 0; attempt < 100; attempt += 1) {
+      for (const address of this.#servers.addresses) {
+        const client = new RpcClient({ endpoints: [address] });
+        try {
+          if (isOfLeader(await client.unary(STATUS, new Uint8Array(0), { timeoutMs: 5_000 })))
+            return Number(address.split(":")[1]);
+        } finally {
+          await client.close();
+        }
+      }
+    }
+    throw new Error(`no member of ${this.side.name} leads`);
+  }
+
+  /** Calls `run` with a connection to the leader. */
+  async withClient<T>(run: (client: RpcClient) => Promise<T>): Promise<T> {
+    const client = new RpcClient({ endpoints: [`127.0.0.1:${await this.leaderPort()}`] });
+    try {
+      return await run(client);
+    } finally {
+      await client.close();
+    }
+  }
+
+  /** Returns the resident memory of all members, in megabytes. */
+  residentMb(): number {
+    return this.#servers.programs().reduce((sum, { child }) => {
+      const kibibytes = /VmRSS:\s+([0-9]+) kB/.exec(readFileSync(`/proc/${child.pid}/status`, "latin1"))?.[1];
+      return sum + (Number(kibibytes) * 1024) / 1e6;
+    }, 0);
+  }
+
+  /**
+   * Returns the total CPU time of all members since startup, in milliseconds. It is summed per
+   * thread because per-process time has only 10 ms resolution. Neither server ever exits a thread.
+   */
+  cpuMs(): number {
+    const files = this.#servers
+      .programs()
+      .flatMap(({ child }) => readdirSync(`/proc/${child.pid}/task`).map((task) => `/proc/${child.pid}/task/${task}/schedstat`));
+    return files.reduce((sum, file) => sum + Number.parseInt(readFileSync(file, "latin1"), 10) / 1e6, 0);
+  }
+
+  /** Kills the first member, and copies its data directory. */
+  async killAndCopy(to: string): Promise<void> {
+    await this.#servers.stop(0, "SIGKILL");
+    // The lock is a socket, which cannot be copied.
+    cpSync(this.#servers.directories[0]!, to, { recursive: true, filter: (file) => !file.endsWith(".sock") });
+  }
+
+  async stop(): Promise<void> {
+    await Promise.all(this.#ends.map((end) => end()));
+  }
+}

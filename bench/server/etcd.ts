@@ -1,0 +1,85 @@
+/**
+ * Benchmarks this build against a real etcd and, optionally, an earlier build:
+ *
+ *   npm run bench:etcd -- [--quick] [--against DIRECTORY] [--only ROW[,ROW]] [--json FILE]
+ *
+ * All servers start with the same flags and sync to disk before acknowledging a write. Their
+ * measurements are interleaved. The result is a Markdown table, printed row by row.
+ */
+import { execFileSync } from "node:child_process";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import os from "node:os";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+import { parseArgs } from "node:util";
+import { syncTimeMs } from "../../src/cli/serving/disk-pace.ts";
+import { median, rowOf, stolenShare, TABLE_HEAD, type Comparison, type Heading, type Rounds } from "./comparison.ts";
+import { canRun, findEtcd, sideOfBuild, versionOf, type Side } from "./etcd-peer.ts";
+import { measureFootprint, warmCache } from "./footprint.ts";
+import { measureLoads } from "./loads.ts";
+
+/** Row names for --only. `more` covers additional workloads, which --quick skips. */
+const ROWS = "put1 put3 embedded paced start restart new memory kubernetes puts gets watchers more".split(" ");
+
+const { values: flags } = parseArgs({
+  options: {
+    quick: { type: "boolean", default: false },
+    json: { type: "string" },
+    only: { type: "string" },
+    against: { type: "string" },
+  },
+});
+const { quick, against } = flags;
+const root = fileURLToPath(new URL("../../..", import.meta.url));
+const wanted = flags.only?.split(",") ?? ROWS.filter((row) => !quick || row !== "more");
+const print = (line: string): void => void process.stdout.write(`${line}\n`);
+
+/** The embedded rows consume the package as an application would, so their program is in bench/. */
+function measureEmbedded({ directory, report }: Comparison): void {
+  const args = [path.join(root, "bench/dist/lone-writes.js"), JSON.stringify({ directory, quick, against })];
+  const output = execFileSync(process.execPath, args, { encoding: "utf8", stdio: ["ignore", "pipe", "inherit"] });
+  for (const { heading, rounds } of JSON.parse(output) as readonly { heading: Heading; rounds: Rounds }[])
+    report(heading, rounds);
+}
+
+async function compare(directory: string, etcd: Side): Promise<void> {
+  const builds = [...(against === undefined ? [] : [sideOfBuild("before", against)]), sideOfBuild("this", root)];
+  const results: unknown[] = [];
+  const takeStolen = stolenShare();
+  let stolen = { share: 0, atMs: 0 };
+  const comparison: Comparison = {
+    sides: [etcd, ...builds],
+    directory,
+    quick,
+    wants: (row) => wanted.includes(row),
+    report: (heading, rounds) => {
+      // Rows that are reported together were measured together.
+      if (performance.now() > stolen.atMs + 100) stolen = { share: takeStolen(), atMs: performance.now() };
+      results.push({ ...heading, rounds, stolen: stolen.share });
+      print(rowOf(heading, rounds, stolen.share));
+      if (flags.json !== undefined) writeFileSync(flags.json, JSON.stringify(results, undefined, 2));
+    },
+  };
+  const syncMs = median(Array.from({ length: 21 }, () => syncTimeMs(directory) ?? Number.NaN));
+  const cores = `${os.availableParallelism()} cores (${os.cpus()[0]?.model.trim() ?? "?"})`;
+  print(comparison.sides.map((side) => `${side.name} ${versionOf(side)}`).join(", "));
+  print(`Node.js ${process.version}, ${cores}, a sync takes ${syncMs.toFixed(2)} ms${quick ? ", short rounds" : ""}`);
+  if (!versionOf(etcd).startsWith("3.7.")) print("The goals are set against etcd 3.7. Another version stands in for it here.");
+  print(`\n${TABLE_HEAD}`);
+  await warmCache(comparison);
+  await measureLoads(comparison, 1);
+  await measureLoads(comparison, 3);
+  if (comparison.wants("embedded")) measureEmbedded(comparison);
+  await measureFootprint(comparison);
+}
+
+const unknown = wanted.find((row) => !ROWS.includes(row));
+if (unknown !== undefined) throw new Error(`--only: there is no row ${unknown}, only ${ROWS.join(", ")}`);
+const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-etcd-"));
+try {
+  const etcd = process.platform === "linux" && canRun("h2load") ? findEtcd(directory) : undefined;
+  if (etcd === undefined) print("skipped: this needs Linux, h2load (Debian's nghttp2-client), and Go or etcd (etcd-server)");
+  else await compare(directory, etcd);
+} finally {
+  rmSync(directory, { recursive: true, force: true });
+}

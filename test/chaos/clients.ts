@@ -1,0 +1,437 @@
+/**
+ * Client workloads for a cluster under fault injection. They run in the test process, so killing a
+ * member loses no recorded history. Each call goes to a running member.
+ *
+ *   registers   puts, deletions, swaps and reads, half of them through the etcd client port
+ *   bank        transfers between accounts, which preserve the total
+ *   counters    swaps, retried until one succeeds
+ *   lists       each element is appended with a swap
+ *   locks       a leased key, whose holder writes to a register while it holds the lock
+ *   leases      keys that expire, or whose lease is renewed or revoked
+ *   watches     resumed from history on another member whenever they end
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import type { Consistency, Txn } from "d-engine";
+import type { Operation, OperationBody, ReadValue } from "../simulation/checkers/history.ts";
+import type { WatchRecord } from "../simulation/checkers/watch-checker.ts";
+import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
+import { ACCOUNTS, amountOf, balance, COUNTERS, TXN_PREFIX } from "../simulation/workloads/accounts.ts";
+import type { Performed } from "../support/orders.ts";
+import { OrderFailure } from "../support/process-cluster.ts";
+import { recordCall } from "../support/recorded-clients.ts";
+import { EtcdPort, isForEtcdPort } from "./etcd-port.ts";
+import type { MemberOrder, Told } from "./member-orders.ts";
+import type { ChaosMember, ChaosMembers } from "./members.ts";
+
+const REGISTERS = 8;
+const ACCOUNT_COUNT = 5;
+const OPENED_WITH = 100;
+/** The sum of all accounts. */
+export const TOTAL: number = ACCOUNT_COUNT * OPENED_WITH;
+export const LISTS = "list/";
+/** A list that reaches this length rolls over to the next one. */
+const LIST_CHARACTERS_MAX = 600;
+export const LOCKS = "lock/";
+export const LEASED = "lease/";
+const LEASE_MS_MAX = 3_000;
+const FILL_BYTES = 100_000;
+const FILL_EVERY_MS = 500;
+const PAUSE_MS_MAX = 40;
+const CONSISTENCIES: readonly Consistency[] = ["linearizable", "linearizable", "lease", "eventual"];
+
+const now = (): number => performance.now();
+
+/** A lease, and what its holder knows about it. */
+export interface LeaseRecord {
+  /** The attached key and its value, which is unique across all keys. */
+  readonly key: string;
+  readonly value: string;
+  readonly ttlMs: number;
+  /** When the lease was requested or last renewed. */
+  readonly grantedAt: number;
+  /** The last time at which the holder could rely on the lease, or 0 if it never could. */
+  heldAt: number;
+  /** When the key's put was acknowledged. */
+  readonly attachedAt: number;
+  /** When revocation of the lease was requested. */
+  revokedAt: number;
+}
+
+/** Everything that the clients of a run have recorded. */
+export interface History {
+  readonly operations: Operation[];
+  readonly watches: WatchRecord[];
+  readonly leases: LeaseRecord[];
+}
+
+/** One logical watch, served by several members in succession. */
+interface Following {
+  readonly record: WatchRecord;
+  /** The watch ID on the current member. */
+  id: number;
+  /** Called when the current member stops serving it. */
+  onEnd: () => void;
+}
+
+export class ChaosClients {
+  readonly history: History = { operations: [], watches: [], leases: [] };
+  readonly #members: ChaosMembers;
+  readonly #random: SimRandom;
+  readonly #ports = new Map<string, EtcdPort>();
+  readonly #followings = new Set<Following>();
+  readonly #running: Promise<void>[] = [];
+  readonly #followers: Promise<void>[] = [];
+  #isStopped = false;
+  #isClosed = false;
+  #values = 0;
+  #watches = 0;
+
+  constructor(members: ChaosMembers, random: SimRandom) {
+    this.#members = members;
+    this.#random = random;
+  }
+
+  /** Starts two clients of each kind, so that they contend. */
+  start(): void {
+    for (const count of [1, 2]) {
+      this.#run(`register${count}`, (name) => this.#register(name));
+      this.#run(`bank${count}`, (name) => this.#transfer(name));
+      this.#run(`counter${count}`, (name) => this.#count(name));
+      this.#run(`list${count}`, (name) => this.#append(name));
+      this.#run(`lock${count}`, (name) => this.#lock(name));
+      this.#run(`lease${count}`, (name) => this.#lease(name));
+    }
+    this.#run("filler", (name) => this.#fill(name));
+    for (const prefix of ["key/", TXN_PREFIX, LISTS, LOCKS, LEASED]) this.#followers.push(this.#follow(prefix));
+  }
+
+  /** Opens the bank accounts and writes enough data to make snapshots slow. */
+  async prepare(megabytes: number): Promise<void> {
+    const puts = Array.from({ length: ACCOUNT_COUNT }, () => balance(OPENED_WITH, this.#unique("open")));
+    await this.#txn(
+      "open",
+      { success: puts.map((value, i) => ({ put: `${ACCOUNTS}${i}`, value })) },
+      { prefix: TXN_PREFIX, puts },
+    );
+    for (let i = 0; i < megabytes; i++) {
+      const value = this.#unique("large").padEnd(1_000_000, ".");
+      await this.call("large", { kind: "put", key: `large/${i}`, value, ttlMs: undefined });
+    }
+  }
+
+  /** Resolves once no client has a call in flight. The watches continue. */
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    await Promise.all(this.#running);
+  }
+
+  /** Waits until all watches have caught up to this revision, and returns those that timed out. */
+  async finishWatches(revision: number, patienceMs: number): Promise<readonly WatchRecord[]> {
+    const deadline = now() + patienceMs;
+    const late = (): readonly WatchRecord[] =>
+      [...this.#followings].map(({ record }) => record).filter((record) => nextOf(record) <= revision);
+    while (late().length > 0 && now() < deadline) await sleep(50);
+    return late();
+  }
+
+  /** Stops everything that is still running. In-flight calls must complete on their own. */
+  async close(): Promise<void> {
+    this.#isStopped = true;
+    this.#isClosed = true;
+    for (const { onEnd } of this.#followings) onEnd();
+    await Promise.all([...this.#ports.values()].map((port) => port.close()));
+    await Promise.all([...this.#running, ...this.#followers]);
+  }
+
+  /** Makes and records one call through any running member. */
+  async call(
+    client: string,
+    body: OperationBody,
+    {
+      consistency = "linearizable",
+      member,
+    }: { readonly consistency?: Consistency; readonly member?: ChaosMember | undefined } = {},
+  ): Promise<Operation> {
+    const asked = member ?? (await this.#anyMember());
+    const { node } = asked;
+    const isThroughPort = member === undefined && isForEtcdPort(body) && this.#random.chance(0.5);
+    const who = { client: isThroughPort ? `${client} (etcd)` : client, node: `${asked.name}/${node?.pid}`, body, consistency };
+    return recordCall(this.history.operations, who, async () => {
+      if (node === undefined)
+        throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${asked.name} does not run` });
+      return isThroughPort
+        ? this.#port(asked).perform(body, consistency)
+        : node.ask<Performed>({ kind: "perform", body, consistency });
+    });
+  }
+
+  #port({ clientAddress }: ChaosMember): EtcdPort {
+    const port = this.#ports.get(clientAddress) ?? new EtcdPort(clientAddress);
+    this.#ports.set(clientAddress, port);
+    return port;
+  }
+
+  async #anyMember(): Promise<ChaosMember> {
+    for (;;) {
+      const { open, all } = this.#members;
+      if (open.length > 0) return this.#random.pick(open);
+      // At shutdown no member is running, so pick any and let the call fail.
+      if (this.#isClosed) return this.#random.pick(all);
+      await sleep(20);
+    }
+  }
+
+  #unique(client: string): string {
+    this.#values += 1;
+    return `${client}-${this.#values}`;
+  }
+
+  #run(name: string, act: (name: string) => Promise<void>): void {
+    const run = async (): Promise<void> => {
+      while (!this.#isStopped) {
+        await act(name);
+        await sleep(this.#random.below(PAUSE_MS_MAX));
+      }
+    };
+    this.#running.push(run());
+  }
+
+  /** Grows the log, so that a member that was down for a few seconds needs a snapshot. */
+  async #fill(name: string): Promise<void> {
+    await this.call(name, {
+      kind: "put",
+      key: "large/filler",
+      value: this.#unique(name).padEnd(FILL_BYTES, "."),
+      ttlMs: undefined,
+    });
+    await sleep(FILL_EVERY_MS);
+  }
+
+  async #register(name: string): Promise<void> {
+    const random = this.#random;
+    const key = `key/${random.below(REGISTERS)}`;
+    const consistency = random.pick(CONSISTENCIES);
+    const draw = random.below(10);
+    if (draw < 3) await this.call(name, { kind: "put", key, value: this.#unique(name), ttlMs: undefined });
+    else if (draw < 4) await this.call(name, { kind: "delete", key });
+    else if (draw < 6) {
+      const seen = await this.#get(name, key, consistency);
+      if (seen !== undefined)
+        await this.call(name, { kind: "compareAndSwap", key, expected: seen.value, value: this.#unique(name) });
+    } else if (draw < 7) await this.call(name, { kind: "range", prefix: "key/", limit: 0 }, { consistency });
+    else await this.#get(name, key, consistency);
+  }
+
+  /** Returns undefined if there was no response. */
+  async #get(client: string, key: string, consistency: Consistency = "linearizable"): Promise<ReadValue | undefined> {
+    const { outcome, body } = await this.call(client, { kind: "get", keys: [key] }, { consistency });
+    return outcome === "ok" && body.kind === "get" ? body.values?.[0] : undefined;
+  }
+
+  async #txn(
+    client: string,
+    txn: Txn,
+    { prefix, puts }: { readonly prefix: string; readonly puts: readonly string[] },
+  ): Promise<Operation> {
+    return this.call(client, { kind: "txn", prefix, txn, puts });
+  }
+
+  async #transfer(name: string): Promise<void> {
+    const random = this.#random;
+    const keys = random.shuffle(Array.from({ length: ACCOUNT_COUNT }, (_, i) => `${ACCOUNTS}${i}`)).slice(0, 2);
+    const { outcome, body } = await this.call(name, { kind: "get", keys }, { consistency: random.pick(CONSISTENCIES) });
+    const [from, to] = outcome === "ok" && body.kind === "get" ? (body.values ?? []) : [];
+    if (from?.value === undefined || to?.value === undefined) return;
+    const amount = random.below(amountOf(from.value) + 1);
+    const puts = [
+      balance(amountOf(from.value) - amount, this.#unique(name)),
+      balance(amountOf(to.value) + amount, this.#unique(name)),
+    ] as const;
+    const compare = [from, to].map(({ key, modRevision }) => ({ key, modRevision }));
+    const success = [
+      { put: from.key, value: puts[0] },
+      { put: to.key, value: puts[1] },
+    ];
+    await this.#txn(name, { compare, success, failure: [{ range: { prefix: ACCOUNTS } }] }, { prefix: TXN_PREFIX, puts });
+  }
+
+  /** Increments a counter, retrying until a swap succeeds or its outcome is unknown. */
+  async #count(name: string): Promise<void> {
+    const key = `${COUNTERS}${this.#random.below(2)}`;
+    while (!this.#isStopped) {
+      const seen = await this.#get(name, key, this.#random.pick(CONSISTENCIES));
+      if (seen === undefined) continue;
+      const value = balance((seen.value === undefined ? 0 : amountOf(seen.value)) + 1, this.#unique(name));
+      const { outcome, body } = await this.call(name, { kind: "compareAndSwap", key, expected: seen.value, value });
+      if (outcome === "unknown" || (body.kind === "compareAndSwap" && body.swapped === true)) return;
+    }
+  }
+
+  /** Appends an element to the last list, retrying until a swap succeeds. */
+  async #append(name: string): Promise<void> {
+    for (let list = 0; !this.#isStopped;) {
+      const key = `${LISTS}${list}`;
+      const seen = await this.#get(name, key);
+      if (seen === undefined) continue;
+      const { value: elements } = seen;
+      if (elements !== undefined && elements.length > LIST_CHARACTERS_MAX) {
+        list += 1;
+        continue;
+      }
+      const value = [...(elements === undefined ? [] : [elements]), this.#unique(name)].join(" ");
+      const { body, outcome } = await this.call(name, { kind: "compareAndSwap", key, expected: elements, value });
+      if (outcome === "unknown" || (body.kind === "compareAndSwap" && body.swapped === true)) return;
+    }
+  }
+
+  /**
+   * Sends a command to one member, which responds late if it is paused. Returns undefined if there
+   * is no response.
+   */
+  async #ask<T>(member: ChaosMember, order: MemberOrder): Promise<T | undefined> {
+    try {
+      return await member.process?.ask<T>(order);
+    } catch (error) {
+      if (!(error instanceof OrderFailure)) throw error;
+      return undefined;
+    }
+  }
+
+  /** Attaches a key to a new lease. Returns undefined on failure. */
+  async #attach(
+    name: string,
+    member: ChaosMember,
+    { key, ttlMs, keepAlive }: { readonly key: string; readonly ttlMs: number; readonly keepAlive: boolean },
+  ): Promise<{ readonly id: string; readonly record: LeaseRecord } | undefined> {
+    const grantedAt = now();
+    const id = await this.#ask<string>(member, { kind: "grant", ttlMs, keepAlive });
+    if (id === undefined) return undefined;
+    const value = this.#unique(name);
+    const { outcome, body, end } = await this.call(
+      name,
+      { kind: "compareAndSwap", key, expected: undefined, value, lease: id },
+      { member },
+    );
+    if (outcome !== "ok" || body.kind !== "compareAndSwap" || body.swapped !== true) {
+      await this.#ask(member, { kind: "release", lease: id, how: outcome === "unknown" ? "abandon" : "revoke" });
+      return undefined;
+    }
+    const record: LeaseRecord = { key, value, ttlMs, grantedAt, heldAt: 0, attachedAt: end, revokedAt: Number.POSITIVE_INFINITY };
+    this.history.leases.push(record);
+    return { id, record };
+  }
+
+  /** Returns whether the holder can still rely on the lease, and records the time if so. */
+  async #isHeld(member: ChaosMember, lease: string, record: LeaseRecord): Promise<boolean> {
+    const askedAt = now();
+    const isHeld = (await this.#ask<boolean>(member, { kind: "isHeld", lease })) === true;
+    if (isHeld) record.heldAt = askedAt;
+    return isHeld;
+  }
+
+  async #release(member: ChaosMember, lease: string, record: LeaseRecord): Promise<void> {
+    if (this.#random.chance(0.3)) {
+      await this.#ask(member, { kind: "release", lease, how: "abandon" });
+      return;
+    }
+    record.revokedAt = now();
+    await this.#ask(member, { kind: "release", lease, how: "revoke" });
+  }
+
+  /** Acquires a lock, writes to its register while holding it, and releases it. */
+  async #lock(name: string): Promise<void> {
+    const random = this.#random;
+    const member = await this.#anyMember();
+    const lock = `${LOCKS}${random.below(2)}/`;
+    const held = await this.#attach(name, member, {
+      key: `${lock}holder`,
+      ttlMs: 1_000 + random.below(LEASE_MS_MAX - 1_000),
+      keepAlive: true,
+    });
+    if (held === undefined) {
+      await sleep(random.below(200));
+      return;
+    }
+    for (let writes = 2 + random.below(8); writes > 0 && (await this.#isHeld(member, held.id, held.record)); writes--) {
+      const value = `${held.record.value}:${this.#unique(name)}`;
+      const txn = { compare: [{ key: `${lock}holder`, value: held.record.value }], success: [{ put: `${lock}register`, value }] };
+      await this.#txn(name, txn, { prefix: lock, puts: [value] });
+    }
+    await this.#release(member, held.id, held.record);
+  }
+
+  /** Attaches a key to a lease that is either never renewed or kept alive by the member for a while. */
+  async #lease(name: string): Promise<void> {
+    const random = this.#random;
+    const member = await this.#anyMember();
+    const keepAlive = random.chance(0.5);
+    const key = `${LEASED}${this.#unique(name)}`;
+    const held = await this.#attach(name, member, { key, ttlMs: 500 + random.below(LEASE_MS_MAX - 500), keepAlive });
+    if (held === undefined) return;
+    for (let looks = random.below(10); looks > 0 && (await this.#isHeld(member, held.id, held.record)); looks--) await sleep(100);
+    await this.#release(member, held.id, held.record);
+  }
+
+  /** Receives the members' watch notifications. */
+  onTold(told: Told): void {
+    const following = [...this.#followings].find(({ id }) => id === told.watch);
+    if (following === undefined) return;
+    if ("batch" in told) {
+      following.record.batches.push(told.batch);
+      return;
+    }
+    // A recently joined member may lack part of the history, in which case another one takes over.
+    following.onEnd();
+  }
+
+  async #follow(prefix: string): Promise<void> {
+    const record: WatchRecord = {
+      watcher: `watch of ${prefix}`,
+      node: "any",
+      prefix,
+      fromRevision: 2,
+      prevKv: true,
+      only: undefined,
+      onGap: "throw",
+      initial: false,
+      batches: [],
+      compactRevision: undefined,
+      isLive: true,
+    };
+    this.history.watches.push(record);
+    const following: Following = { record, id: 0, onEnd: () => {} };
+    this.#followings.add(following);
+    while (!this.#isClosed) {
+      const member = await this.#anyMember();
+      const { node } = member;
+      // The next member restarts a partially received revision from its first event.
+      while (isUnfinished(record)) record.batches.pop();
+      const fromRevision = nextOf(record);
+      following.id = this.#watches += 1;
+      const ended = new Promise<void>((resolve) => (following.onEnd = resolve));
+      const began = await this.#ask<number>(member, { kind: "follow", watch: following.id, prefix, fromRevision });
+      const lasts = 500 + this.#random.below(8_000);
+      const isGone = async (): Promise<void> => {
+        for (const until = now() + lasts; now() < until && node?.isRunning === true;) await sleep(50);
+        // Stay on the last member, or the watch would never catch up.
+        while (this.#isStopped && !this.#isClosed && node?.isRunning === true) await sleep(50);
+      };
+      if (began !== undefined) await Promise.race([ended, isGone()]);
+      const { id } = following;
+      following.id = 0;
+      await this.#ask(member, { kind: "unfollow", watch: id });
+    }
+  }
+}
+
+function isUnfinished({ batches }: WatchRecord): boolean {
+  const last = batches.at(-1);
+  return last?.kind === "events" && last.more;
+}
+
+/** Returns the first revision that the watch has not fully received. */
+function nextOf({ batches, fromRevision }: WatchRecord): number {
+  const last = batches.at(-1);
+  if (last === undefined) return fromRevision;
+  return last.kind === "events" && last.more ? last.revision : last.revision + 1;
+}

@@ -1,0 +1,114 @@
+/**
+ * A network in which each member has its own virtual host (namespaces.ts). The router drops,
+ * rejects or queues packets, so members experience real TCP retransmissions and timeouts. Peer
+ * connections use TLS because a node that joins from another host must present a certificate.
+ */
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { makeCertificate, makeKey } from "../../src/cli/certificates/x509.ts";
+import { NamespaceRouter, type RoutedMachine } from "./namespaces.ts";
+import type { ChaosNetwork, LinkDirection, LinkFault, NetworkPlace } from "./network.ts";
+
+const PORT = 2380;
+const CERTIFICATE_LIFE_MS = 30 * 86_400_000;
+/**
+ * Bytes that a slow link carries per `delayMs`. Throttling stands in for netem's delay, which many
+ * kernels lack.
+ */
+const SLOW_BYTES = 16 << 10;
+
+export class NamespaceNetwork implements ChaosNetwork {
+  readonly #router: NamespaceRouter;
+  readonly #machines = new Map<string, RoutedMachine & { readonly place: NetworkPlace }>();
+
+  private constructor(router: NamespaceRouter) {
+    this.#router = router;
+  }
+
+  /** Clients reach the members through Unix sockets in `directory`, so they need no route. */
+  static async open(names: readonly string[], directory: string): Promise<NamespaceNetwork> {
+    const network = new NamespaceNetwork(await NamespaceRouter.open());
+    try {
+      await network.#addMachines(names, directory);
+      return network;
+    } catch (error) {
+      await network.close();
+      throw error;
+    }
+  }
+
+  async #addMachines(names: readonly string[], directory: string): Promise<void> {
+    const lifeMs = CERTIFICATE_LIFE_MS;
+    const authorityKey = makeKey();
+    const ca = makeCertificate({ name: "chaos", kind: "authority", hosts: [], lifeMs }, authorityKey);
+    for (const name of names) {
+      const machine = await this.#router.addMachine();
+      const key = makeKey();
+      const cert = makeCertificate({ name, kind: "server", hosts: [machine.ip], lifeMs }, key, { cert: ca, key: authorityKey });
+      const place = {
+        peer: { listen: `${machine.ip}:${PORT}`, tls: { cert, key, ca } },
+        clientAddress: `unix:${path.join(directory, `${name}.sock`)}`,
+        launcher: machine.namespace.launcher,
+        routes: {},
+      };
+      this.#machines.set(name, { ...machine, place });
+    }
+  }
+
+  placeOf(name: string): NetworkPlace {
+    return this.#machines.get(name)!.place;
+  }
+
+  async withFault(fault: LinkFault, directions: readonly LinkDirection[], meanwhile: () => Promise<void>): Promise<void> {
+    const commands = (verb: "add" | "del"): readonly string[] => [
+      ...new Set(directions.map((direction) => this.#command(verb, fault, direction))),
+    ];
+    await this.#router.namespace.run(commands("add"));
+    if (fault.kind === "cut") for (const [from, to] of directions) await this.#endConnections(from, this.#machines.get(to)!.ip);
+    await meanwhile();
+    await this.#router.namespace.run(commands("del"));
+  }
+
+  /**
+   * A member sends on the connections that it dialed, and a rule matches only those. If it also
+   * matched TCP acknowledgments for the other direction, no partition could be one-way. A qdisc
+   * throttles all traffic to a member.
+   */
+  #command(verb: "add" | "del", fault: LinkFault, [from, to]: LinkDirection): string {
+    const { ip, device } = this.#machines.get(to)!;
+    if (fault.kind === "slow") {
+      const bytesPerSecond = Math.round((SLOW_BYTES * 1_000) / fault.delayMs);
+      return `tc qdisc ${verb} dev ${device} root tbf rate ${bytesPerSecond}bps burst 4kb latency ${fault.delayMs}ms`;
+    }
+    const action = fault.kind === "held" ? "blackhole" : "prohibit";
+    return `ip rule ${verb} from ${this.#machines.get(from)!.ip} to ${ip} ipproto 6 dport ${PORT} ${action}`;
+  }
+
+  #endConnections(name: string, destination: string): Promise<void> {
+    return this.#machines.get(name)!.namespace.run([`ss --kill --tcp --numeric dst ${destination}`]);
+  }
+
+  async reset(): Promise<void> {
+    await Promise.all([...this.#machines.keys()].map((name) => this.#endConnections(name, "10.0.0.0/16")));
+  }
+
+  close(): Promise<void> {
+    return this.#router.close();
+  }
+}
+
+/** Tries every command once. Returns why this host cannot use namespaces, or undefined if it can. */
+export async function whyNoNamespaces(): Promise<string | undefined> {
+  if (process.platform !== "linux") return "only Linux has them";
+  let network: NamespaceNetwork | undefined;
+  try {
+    network = await NamespaceNetwork.open(["a", "b"], tmpdir());
+    for (const fault of [{ kind: "cut" }, { kind: "slow", delayMs: 1 }] as const)
+      await network.withFault(fault, [["a", "b"]], async () => {});
+    return undefined;
+  } catch (error) {
+    return (error as Error).message.trim().split("\n").at(-1) ?? "";
+  } finally {
+    await network?.close();
+  }
+}

@@ -1,0 +1,94 @@
+/** Tests that the documentation's code compiles, its links resolve, and every error code has a heading. */
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import type { ErrorCode } from "d-engine";
+import { DOCUMENTS, ROOT, blocksOf, makeApplication } from "./documents.ts";
+
+const blocks = DOCUMENTS.flatMap(blocksOf);
+
+test("each guide has code, and these tests run all of its blocks", () => {
+  for (const guide of DOCUMENTS.filter((name) => name.startsWith("docs/guides/"))) {
+    const fences = readFileSync(path.join(ROOT, guide), "utf8").match(/^\s*```/gm) ?? [];
+    const run = blocks.filter(({ document, runs }) => document === guide && runs);
+    assert.ok(run.length > 0, `${guide} has no code`);
+    assert.equal(fences.length, 2 * run.length, `${guide} has a block that does not run`);
+  }
+});
+
+test("every TypeScript block in the documentation compiles", (context) => {
+  const directory = makeApplication(context);
+  for (const [i, { document, line, code }] of blocks.entries()) {
+    const imports = code.includes("import ") ? "" : 'import { Engine } from "d-engine"; ';
+    writeFileSync(path.join(directory, `block-${i}.ts`), `// ${document}:${line}\n${imports}${code}`);
+  }
+  writeFileSync(
+    path.join(directory, "tsconfig.json"),
+    JSON.stringify({
+      compilerOptions: {
+        target: "es2023",
+        module: "nodenext",
+        strict: true,
+        noEmit: true,
+        skipLibCheck: true,
+        types: ["node"],
+        lib: ["es2023", "esnext.disposable"],
+      },
+    }),
+  );
+  const { status, stdout } = spawnSync(process.execPath, [path.join(ROOT, "node_modules/typescript/bin/tsc"), "-p", directory], {
+    encoding: "utf8",
+  });
+  const where = blocks.map(({ document, line }, i) => `block-${i}.ts is ${document}:${line}`).join("\n");
+  assert.equal(status, 0, `${stdout}\n${where}`);
+});
+
+test("docs/errors.md has exactly one heading per error code", () => {
+  // The compiler checks that this list is exhaustive.
+  const codes: Readonly<Record<ErrorCode, true>> = {
+    INVALID_ARGUMENT: true,
+    UNAVAILABLE: true,
+    TIMEOUT: true,
+    ABORTED: true,
+    CLOSED: true,
+    OVERLOADED: true,
+    NO_SPACE: true,
+    DISK_FAILED: true,
+    CORRUPT: true,
+    COMPACTED: true,
+    FUTURE_REVISION: true,
+    NOT_FOUND: true,
+    ALREADY_EXISTS: true,
+    REFUSED: true,
+    LOST: true,
+    UNAUTHENTICATED: true,
+    PERMISSION_DENIED: true,
+    IN_USE: true,
+    INCOMPATIBLE: true,
+    UNSUPPORTED: true,
+    INVALID_VALUE: true,
+    INTERNAL: true,
+  };
+  const text = readFileSync(path.join(ROOT, "docs/errors.md"), "utf8");
+  const headings = [...text.matchAll(/^## (.+)$/gm)].map((match) => match[1] ?? "");
+  assert.deepEqual(headings.toSorted(), Object.keys(codes).toSorted());
+  for (const section of text.split(/^## /m).slice(1)) {
+    assert.match(section, /^`details: /m, section.slice(0, 30));
+    assert.match(section, /mayHaveApplied/, section.slice(0, 30));
+    assert.match(section, /\*What to do:\*/, section.slice(0, 30));
+  }
+});
+
+test("links between documents resolve", () => {
+  const broken: string[] = [];
+  for (const document of DOCUMENTS) {
+    const text = readFileSync(path.join(ROOT, document), "utf8");
+    for (const [, target = ""] of text.matchAll(/\]\(([^)#\s]+)(?:#[^)]*)?\)/g)) {
+      if (/^[a-z]+:/.test(target)) continue;
+      if (!existsSync(path.join(ROOT, path.dirname(document), target))) broken.push(`${document}: ${target}`);
+    }
+  }
+  assert.deepEqual(broken, []);
+});

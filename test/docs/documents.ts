@@ -1,0 +1,57 @@
+/** Finds the TypeScript blocks of the Markdown documents, and runs them as an application would. */
+import assert from "node:assert/strict";
+import { mkdirSync, readFileSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import type { TestContext } from "node:test";
+import { fileURLToPath } from "node:url";
+import { transform } from "esbuild";
+import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
+
+export const ROOT: string = fileURLToPath(new URL("../../..", import.meta.url));
+
+export const DOCUMENTS: readonly string[] = [
+  ...readdirSync(ROOT),
+  ...readdirSync(path.join(ROOT, "docs"), { recursive: true, encoding: "utf8" }).map(
+    (name) => `docs/${name.replaceAll(path.sep, "/")}`,
+  ),
+].filter((name) => name.endsWith(".md"));
+
+export interface Block {
+  readonly document: string;
+  readonly line: number;
+  readonly code: string;
+  /** False if the block is marked "no-run". */
+  readonly runs: boolean;
+}
+
+export function blocksOf(document: string): readonly Block[] {
+  const text = readFileSync(path.join(ROOT, document), "utf8");
+  return [...text.matchAll(/^```ts([^\n]*)\n([\s\S]*?)^```$/gm)].map((match) => ({
+    document,
+    line: text.slice(0, match.index).split("\n").length,
+    code: match[2] ?? "",
+    runs: !(match[1] ?? "").includes("no-run"),
+  }));
+}
+
+/** The other packages that a block may use. */
+const IMPORTED: readonly string[] = ["@types", "zod", "etcd3"];
+
+/** Creates a temporary project in which "d-engine" resolves to this package. */
+export function makeApplication(context: TestContext): string {
+  const directory = temporaryDirectory(context);
+  mkdirSync(path.join(directory, "node_modules"));
+  symlinkSync(ROOT, path.join(directory, "node_modules/d-engine"), "junction");
+  for (const name of IMPORTED)
+    symlinkSync(path.join(ROOT, "node_modules", name), path.join(directory, "node_modules", name), "junction");
+  writeFileSync(path.join(directory, "package.json"), JSON.stringify({ type: "module" }));
+  return directory;
+}
+
+/** Runs a block in its own process, which must exit with status 0. */
+export async function runBlock(context: TestContext, { code }: Block): Promise<void> {
+  const cwd = makeApplication(context);
+  writeFileSync(path.join(cwd, "block.js"), (await transform(code, { loader: "ts", format: "esm", target: "node20" })).code);
+  const program = new Program(context, ["block.js"], { command: [process.execPath], cwd });
+  assert.equal(await program.ended, 0, `${program.stdout}\n${program.stderr}`);
+}

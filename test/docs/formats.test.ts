@@ -1,0 +1,362 @@
+/**
+ * Tests that docs/formats.md matches the code: its examples equal what the code encodes, and the
+ * code can decode them.
+ */
+import { decodeJson } from "../../src/host/text.ts";
+import assert from "node:assert/strict";
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { test } from "node:test";
+import { crc32 } from "node:zlib";
+import { BATCH_PREFIX_BYTES, readBatchHeader } from "../../src/core/batch.ts";
+import { CommandBatch, CommandReader } from "../../src/core/kv/commands/command.ts";
+import { REFUSALS } from "../../src/core/kv/refusals.ts";
+import { leaseOfCommand } from "../../src/core/kv/table/lease-id.ts";
+import { KvMachine } from "../../src/core/kv/machine/machine.ts";
+import { AnswerReader } from "../../src/core/kv/reads/point-reads.ts";
+import { ResultReader } from "../../src/core/kv/results/result.ts";
+import { SnapshotRestoring } from "../../src/core/kv/snapshots/restoring.ts";
+import { createTable } from "../../src/core/kv/table/packed-table.ts";
+import { decodeWatchEvent } from "../../src/core/kv/watches/event.ts";
+import { decodeConfiguration } from "../../src/core/raft/configuration-codec.ts";
+import { decodeEntry } from "../../src/core/raft/entry.ts";
+import { createNodeFileSystem } from "../../src/host/node-file-system.ts";
+import {
+  decodeFoundingAnswer,
+  decodeFoundingQuestion,
+  encodeFoundingAnswer,
+  encodeFoundingQuestion,
+} from "../../src/node/frames/founding-frames.ts";
+import { listDigest } from "../../src/node/members/founding-list.ts";
+import { decodeIdentity, encodeIdentity } from "../../src/node/members/identity.ts";
+import { OpaqueAnswers, OpaqueReader } from "../../src/node/user-machine/opaque-commands.ts";
+import { UserSnapshotReader } from "../../src/node/user-machine/user-snapshot.ts";
+import {
+  decodeForward,
+  decodeForwardAck,
+  decodeSnapshotAck,
+  decodeSnapshotBegin,
+  decodeSnapshotChunk,
+} from "../../src/node/frames/peer-frames.ts";
+import { decodeAnnounce, decodeFullDisk, decodeMoveLeader, decodeMoveLeaderAnswer } from "../../src/node/frames/cluster-frames.ts";
+import { loadIdentity } from "../../src/storage/identity-file.ts";
+import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, readGroupHeader, verifyGroup } from "../../src/storage/log/log-format.ts";
+import { LogState, readSegmentHead } from "../../src/storage/log/log-state.ts";
+import { PeerFrameReader } from "../../src/transport/frame.ts";
+import { decodeControl } from "../../src/transport/hello.ts";
+import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
+import { MEMBER_A, MEMBER_B, configuration, formatVectors, messages, segmentHead, snapshotMeta } from "./format-vectors.ts";
+
+const page = readFileSync(new URL("../../docs/formats.md", import.meta.url), "utf8");
+const utf8 = new TextEncoder();
+
+/**
+ * Parses an example block: hex digits, 'text', and repeated bytes such as 00*8. A semicolon starts
+ * a comment.
+ */
+function parseExample(text: string): Uint8Array {
+  const bytes: number[] = [];
+  for (const [token] of text.replace(/;.*$/gm, "").matchAll(/'[^']*'|\S+/g)) {
+    const repeated = /^([0-9a-f]{2})\*(\d+)$/.exec(token);
+    if (token.startsWith("'")) bytes.push(...utf8.encode(token.slice(1, -1)));
+    else if (repeated !== null) bytes.push(...new Array<number>(Number(repeated[2])).fill(Number.parseInt(repeated[1]!, 16)));
+    else {
+      assert.match(token, /^[0-9a-f]{2}$/, `${token} is a byte`);
+      bytes.push(Number.parseInt(token, 16));
+    }
+  }
+  return Uint8Array.from(bytes);
+}
+
+function blocks(language: string): Map<string, string> {
+  const found = new Map<string, string>();
+  for (const [, name, text] of page.matchAll(new RegExp(`^\`\`\`${language} (.+)\\n([^]*?)^\`\`\``, "gm")))
+    found.set(name!, text!);
+  return found;
+}
+
+const examples = new Map([...blocks("hex")].map(([name, text]) => [name, parseExample(text)]));
+
+function example(name: string): Uint8Array {
+  const bytes = examples.get(name);
+  assert.ok(bytes !== undefined, `docs/formats.md has an example ${name}`);
+  return bytes;
+}
+
+const hex = (bytes: Uint8Array): string =>
+  Buffer.from(bytes)
+    .toString("hex")
+    .replace(/(.{32})/g, "$1\n");
+
+for (const [name, encoded] of formatVectors()) {
+  test(`${name} is encoded as docs/formats.md specifies`, () => assert.equal(hex(encoded), hex(example(name))));
+}
+
+test("the code produces every documented example", () => {
+  assert.deepEqual([...examples.keys()].sort(), [...formatVectors().keys()].sort());
+});
+
+test("an entry and a batch header are decoded", () => {
+  const entry = decodeEntry(example("entry"), 0);
+  assert.ok(entry !== undefined);
+  assert.deepEqual(
+    { ...entry, record: undefined },
+    { index: 8, term: 3, clockMs: 1000.5, kind: "empty", featureLevel: 1, record: undefined },
+  );
+  assert.deepEqual(readBatchHeader(example("batch")), {
+    origin: MEMBER_A,
+    bootId: 0x01020304,
+    sequence: 9,
+    commands: 6,
+    session: undefined,
+  });
+});
+
+test("commands are decoded and applied with the documented results", () => {
+  const reader = new CommandReader();
+  reader.open(example("commands"), 1);
+  const read: unknown[] = [];
+  for (let fault = reader.next(); fault !== "end"; fault = reader.next()) read.push([fault, reader.op, reader.flags]);
+  assert.deepEqual(read, [
+    [undefined, 1, 4],
+    [undefined, 1, 1],
+    [undefined, 4, 2],
+    [undefined, 2, 1],
+    [undefined, 3, 16],
+    [undefined, 1, 8],
+  ]);
+  const results = new ResultReader(example("results"));
+  const told: unknown[] = [];
+  while (results.next())
+    told.push([
+      results.op,
+      results.revision,
+      results.refusal?.code,
+      results.succeeded,
+      results.deleted,
+      results.prevKvs().length,
+    ]);
+  assert.deepEqual(told, [
+    [1, 2, undefined, false, 0, 0],
+    [1, 3, undefined, false, 0, 1],
+    [4, 4, undefined, true, 0, 0],
+    [2, 5, undefined, false, 1, 1],
+    [3, 5, undefined, false, 0, 0],
+    [1, 5, "leaseNotFound", false, 0, 0],
+  ]);
+});
+
+test("rejection codes match the documentation", () => {
+  const listed = /^Refusals: (.+?)\./ms.exec(page)?.[1]?.replaceAll("\n", " ").split(", ");
+  assert.deepEqual(
+    listed,
+    REFUSALS.map((code, at) => `${at + 1} ${code}`),
+  );
+});
+
+test("read results and watch events are decoded", () => {
+  const answers = new AnswerReader(example("answers"));
+  assert.equal(answers.revision, 2);
+  const first = answers.next();
+  assert.ok(typeof first === "object" && Buffer.from(first.value).toString() === "v");
+  assert.equal(answers.next(), undefined);
+  const put = decodeWatchEvent(example("watch events"), 0);
+  const expiry = decodeWatchEvent(example("watch events"), put.next);
+  assert.deepEqual([put.kind, put.created, put.kv.lease, put.prevKv], ["put", true, "0000000000080000", undefined]);
+  assert.deepEqual([expiry.kind, expiry.cause, expiry.kv.modRevision, expiry.prevKv?.modRevision], ["delete", "expiry", 3, 2]);
+});
+
+test("a configuration is decoded", () => {
+  assert.deepEqual(decodeConfiguration(example("configuration")), configuration);
+});
+
+test("log groups are decoded, and are valid only at their own position", () => {
+  const head = example("segment head");
+  const place = { segment: 2, nonce: 0x0badcafe, offset: 0 };
+  assert.ok(verifyGroup(place, head));
+  assert.ok(!verifyGroup({ ...place, segment: 3 }, head));
+  assert.deepEqual(readGroupHeader(head), {
+    version: 1,
+    kind: "head",
+    number: 5,
+    nonce: 0x0badcafe,
+    recordBytes: head.byteLength - GROUP_HEADER_BYTES,
+  });
+  const read = readSegmentHead(decodeJson(head.subarray(GROUP_HEADER_BYTES + LOG_RECORD_HEADER_BYTES)));
+  assert.deepEqual(read, segmentHead);
+  const group = example("group");
+  assert.ok(verifyGroup({ ...place, offset: 512 }, group));
+  assert.ok(!verifyGroup({ ...place, offset: 1024 }, group));
+  const state = new LogState(segmentHead);
+  assert.equal(state.fold(group, GROUP_HEADER_BYTES), 8);
+  assert.deepEqual([state.lastIndex, state.lastTerm, state.vote], [8, 3, { term: 3, votedFor: MEMBER_A }]);
+});
+
+test("a snapshot stream restores the state that it was taken from", () => {
+  const restoring = new SnapshotRestoring({ table: createTable({ hashSeed: { low: 5, high: 6 } }) });
+  assert.equal(restoring.write(example("snapshot stream")), undefined);
+  const machine = restoring.finish({ index: 11, term: 3 });
+  assert.ok(machine instanceof KvMachine);
+  assert.deepEqual(
+    [machine.revision, machine.compactRevision, machine.clockMs, machine.leases, machine.nextDue()],
+    [5, 3, 1003, 1, 6002],
+  );
+});
+
+/** Runs `body` with a temporary directory for writing and reading back the example files. */
+function withDirectory(body: (directory: string) => void): void {
+  const directory = mkdtempSync(join(tmpdir(), "d-engine-formats-"));
+  try {
+    body(directory);
+  } finally {
+    rmSync(directory, { recursive: true });
+  }
+}
+
+test("an identity file is decoded, and a newer version is not mistaken for corruption", () => {
+  withDirectory((directory) => {
+    const fileSystem = createNodeFileSystem({ sync: false });
+    const path = join(directory, "identity");
+    const bytes = example("identity file").slice();
+    writeFileSync(path, bytes);
+    assert.equal(Buffer.from(loadIdentity(fileSystem, directory)!).toString(), "{}");
+    bytes[4] = 2;
+    writeFileSync(path, bytes);
+    assert.throws(() => loadIdentity(fileSystem, directory), { code: "CORRUPT" });
+    new DataView(bytes.buffer).setUint32(12, crc32(bytes.subarray(16), crc32(bytes.subarray(0, 12))), true);
+    writeFileSync(path, bytes);
+    assert.throws(() => loadIdentity(fileSystem, directory), { code: "INCOMPATIBLE" });
+  });
+});
+
+test("identities and pre-bootstrap requests match the documentation", () => {
+  const identity = {
+    memberId: MEMBER_B,
+    name: "n1",
+    clusterId: "",
+    incarnation: MEMBER_A,
+    bootstrap: { n1: "a:1", n2: "b:1" },
+    phase: "founding",
+    founding: undefined,
+  } as const;
+  const text = blocks("text").get("identity")!.trimEnd();
+  assert.equal(new TextDecoder().decode(encodeIdentity(identity)), text);
+  assert.deepEqual({ ...decodeIdentity(utf8.encode(text)), founding: undefined }, identity);
+  const question = {
+    member: { id: MEMBER_B, name: "n1", peerAddress: "a:1", clientAddresses: [], incarnation: MEMBER_A, promotable: false },
+    list: listDigest({ n2: "b:1", n1: "a:1" }, undefined),
+    featureLevel: 1,
+    waitsFor: "a cluster founded as n1=a:1, n2=b:1",
+    holds: MEMBER_A,
+  };
+  const asked = blocks("text").get("founding question")!.trimEnd();
+  assert.equal(new TextDecoder().decode(encodeFoundingQuestion(question)), asked);
+  assert.deepEqual(decodeFoundingQuestion(utf8.encode(asked)), { ...question, backup: undefined });
+  const answer = { kind: "active", clusterId: MEMBER_A } as const;
+  const answered = blocks("text").get("founding answer")!.trimEnd();
+  assert.equal(new TextDecoder().decode(encodeFoundingAnswer(answer)), answered);
+  assert.deepEqual(decodeFoundingAnswer(utf8.encode(answered)), answer);
+  assert.equal(leaseOfCommand(8, 1), "0000000000080001");
+});
+
+test("frames and peer connection messages are decoded", () => {
+  const bodies: [string, number][] = [];
+  assert.equal(new PeerFrameReader(1024, (lane, body) => bodies.push([lane, body.byteLength])).read(example("frame")), undefined);
+  assert.deepEqual(bodies, [["urgent", 16]]);
+  assert.deepEqual(decodeControl(example("hello")), {
+    kind: "hello",
+    purpose: "consensus",
+    hello: {
+      clusterId: "c1",
+      memberId: MEMBER_A,
+      incarnation: "i1",
+      name: "n1",
+      peerAddress: "h:1",
+      bootId: 0x01020304,
+      protocolMin: 1,
+      protocolMax: 1,
+      featureLevel: 1,
+      electionTimeoutMs: 1000,
+    },
+  });
+  assert.deepEqual(decodeControl(example("refusal")), { kind: "refusal", reason: "no" });
+  assert.deepEqual(decodeControl(example("ping")), { kind: "ping" });
+  assert.deepEqual(decodeControl(example("pong")), { kind: "pong" });
+});
+
+test("Raft messages are decoded", () => {
+  for (const message of messages())
+    assert.deepEqual(decodeRaftMessage(example(message.kind), { from: MEMBER_A, to: MEMBER_B }), message);
+});
+
+test("node frames are decoded", () => {
+  assert.deepEqual(decodeForward(example("forward")), {
+    term: 3,
+    ordinal: 1,
+    record: Uint8Array.of(0xaa, 0xbb),
+    isUrgent: true,
+    isApart: false,
+  });
+  assert.deepEqual(decodeForwardAck(example("forward ack")), { term: 3, bootId: 0x01020304, isApart: false, next: 2 });
+  assert.deepEqual(decodeAnnounce(example("announce")), ["http://a:1", "http://b:2"]);
+  assert.deepEqual(decodeMoveLeader(example("move leader")), { term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B });
+  const answer = { term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" };
+  assert.deepEqual(decodeMoveLeaderAnswer(example("move leader answer")), answer);
+  assert.deepEqual(decodeFullDisk(example("full disk")), { lacks: "disk", usedBytes: 65_536 });
+  const begin = decodeSnapshotBegin(example("snapshot begin"));
+  assert.deepEqual([begin?.term, begin?.transfer, begin?.meta.lastIncludedIndex], [3, 1, snapshotMeta.lastIncludedIndex]);
+  assert.deepEqual(decodeSnapshotChunk(example("snapshot chunk")), { transfer: 1, offset: 4, bytes: utf8.encode("am") });
+  assert.deepEqual(decodeSnapshotAck(example("snapshot ack")), { transfer: 1, received: 6, outcome: "installed" });
+});
+
+test("history and data sizes match the documented logical bytes", () => {
+  const kv = new KvMachine({
+    table: createTable({ hashSeed: { low: 1, high: 2 } }),
+    history: { revisionsMax: 1000, bytesMax: 1_000_000 },
+  });
+  let index = 0;
+  const run = (add: (batch: CommandBatch) => void): void => {
+    const batch = new CommandBatch();
+    add(batch);
+    const { count } = batch;
+    kv.begin(
+      { index: ++index, term: 1, clockMs: 0, featureLevel: 1, commands: batch.finish().subarray(BATCH_PREFIX_BYTES), count },
+      false,
+    );
+    while (!kv.step(100));
+  };
+  const key = utf8.encode("key");
+  run((batch) => batch.put(key, utf8.encode("12345")));
+  assert.deepEqual([kv.historyBytes, kv.table.dataBytes], [16, 64 + 5 + 3]);
+  run((batch) => batch.put(key, utf8.encode("1234567")));
+  assert.deepEqual([kv.historyBytes, kv.table.dataBytes], [16 + 16 + 64 + 3 + 5, 64 + 5 + 64 + 7 + 3]);
+  const before = kv.historyBytes;
+  run((batch) => batch.deleteKey(key));
+  assert.deepEqual([kv.historyBytes - before, kv.table.dataBytes], [16 + 2 * (64 + 3) + 7, 64 + 5 + 64 + 7 + 64 + 3 + 3]);
+});
+
+test("commands, results and snapshots of user state machines are decoded", () => {
+  const commands = new OpaqueReader(example("user commands"));
+  const text = (bytes: Uint8Array | undefined): string | undefined =>
+    bytes === undefined ? undefined : Buffer.from(bytes).toString();
+  assert.deepEqual(
+    [1, 2, 3, 4].map(() => text(commands.next())),
+    ["one", "", "two", undefined],
+  );
+  const packed = example("user answers");
+  assert.equal(OpaqueAnswers.indexOf(packed), 8);
+  const answers = new OpaqueAnswers(packed, 8);
+  const told = [1, 2, 3].map(() => answers.next());
+  assert.deepEqual(
+    told.map((answer) => [answer?.outcome, text(answer?.bytes)]),
+    [
+      ["answer", "ONE"],
+      ["answer", ""],
+      ["refused", "no"],
+    ],
+  );
+  const reader = new UserSnapshotReader();
+  assert.equal(text(reader.write(example("user snapshot stream")) as Uint8Array), "state");
+  assert.equal(reader.finish(), undefined);
+});

@@ -1,0 +1,119 @@
+/**
+ * Follows the README from top to bottom in a fresh clone, running every command exactly as written.
+ * Requires the npm registry for dependencies, and the default ports, which no other test file may
+ * use.
+ */
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { cpSync, existsSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
+import path from "node:path";
+import { test } from "node:test";
+import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { isPortFree } from "../../src/host/node-free-ports.ts";
+import { ROOT } from "./documents.ts";
+import { COMMANDS, FILES, checkReplicas } from "./readme.ts";
+
+/** Copies the files that a clone would have if the working tree were committed. */
+function cloneInto(directory: string): void {
+  const files = execFileSync("git", ["ls-files", "-z", "--cached", "--others", "--exclude-standard"], { cwd: ROOT });
+  for (const file of String(files).split("\0"))
+    if (file !== "" && existsSync(path.join(ROOT, file))) cpSync(path.join(ROOT, file), path.join(directory, file));
+}
+
+const skip = process.platform === "win32" && "the commands are for a POSIX shell";
+
+test("the README's commands work as written in a fresh clone", { skip, timeout: 600_000 }, async (context) => {
+  assert.ok(await isPortFree(2379), "this test needs port 2379: stop the server that listens there");
+  const home = temporaryDirectory(context);
+  let cwd = path.join(home, "clone");
+  cloneInto(cwd);
+  // Keep the registry settings, but not those that describe the npm script running this test.
+  const isInherited = (name: string): boolean => !/^(?:npm_(?!config_(?:registry|cache)$)|D_ENGINE_|ETCD|INIT_CWD)/.test(name);
+  const environment = {
+    ...(Object.fromEntries(Object.entries(process.env).filter(([name]) => isInherited(name))) as Record<string, string>),
+    npm_config_prefix: path.join(home, "global"),
+    // This file's default location depends on the prefix.
+    npm_config_globalconfig: String(execFileSync("npm", ["config", "get", "globalconfig"])).trimEnd(),
+    PATH: [path.join(home, "global/bin"), process.env["PATH"]].join(path.delimiter),
+  };
+  const type = (command: string): Program =>
+    new Program(context, ["-c", command], { command: ["bash"], cwd, environment, isGroupLeader: true });
+  /** Runs the command on a pseudo-terminal, where the server prints text instead of JSON. */
+  const typeAtTerminal = (command: string): Program =>
+    new Program(context, [command], {
+      command: process.platform === "linux" ? ["script", "/dev/null", "-qec"] : ["script", "-q", "/dev/null", "sh", "-c"],
+      cwd,
+      environment,
+      isGroupLeader: true,
+    });
+  const finish = async (command: string): Promise<string> => {
+    const program = type(command);
+    assert.equal(await program.ended, 0, `${command}\n${program.stdout}${program.stderr}`);
+    return program.stdout;
+  };
+  const interrupt = (program: Program): void => program.signalGroup("SIGINT");
+
+  async function checkStart(command: string): Promise<void> {
+    const started = typeAtTerminal(command);
+    await started.said(
+      /Installing dependencies\.\.\. \d+ s[^]*Compiling\.\.\.[^]*clients +http:\/\/127\.0\.0\.1:2379\r/,
+      600_000,
+    );
+    const [, put = "", get = "", curl = ""] = await started.said(
+      /try, in another terminal:\r\n {2}(.*)\r\n {2}(.*)\r\n {2}(.*)\r\n/,
+    );
+    await finish(put);
+    assert.equal(await finish(get), "greeting\nhello\n");
+    assert.equal((await finish(curl)).trimEnd(), "hello");
+    started.child.stdin?.write("\u0003");
+    await started.said(/info +closed/);
+    await started.ended;
+  }
+
+  async function checkDev(command: string): Promise<void> {
+    const dev = type(command);
+    await dev.said(/n1 at 127\.0\.0\.1:2379, n2 at 127\.0\.0\.1:2381, n3 at 127\.0\.0\.1:2383/);
+    assert.equal(await finish("d-engine put greeting hello"), "revision 2\n");
+    dev.child.stdin?.end("get greeting\n");
+    assert.equal(await dev.ended, 0, dev.stderr);
+    assert.equal(dev.stdout, "greeting\nhello\n");
+  }
+
+  const replicas: Program[] = [];
+  let server: Program | undefined;
+  for (const { command, output } of COMMANDS) {
+    // Skip the quick tier, which runs separately.
+    if (command.startsWith("npm test")) continue;
+    const [, file] = /^node (\S+\.mjs)/.exec(command) ?? [];
+    if (file !== undefined && !existsSync(path.join(cwd, file))) writeFileSync(path.join(cwd, file), FILES.get(file)!);
+    if (command.startsWith("npm start")) await checkStart(command);
+    else if (command.startsWith("cd ")) cwd = (await finish(`${command} && pwd`)).trimEnd();
+    else if (file === "replica.mjs") {
+      if (replicas.push(type(command)) < 3) continue;
+      await checkReplicas(replicas, interrupt);
+      for (const replica of replicas) replica.signalGroup("SIGKILL");
+    } else if (command.startsWith("d-engine serve")) {
+      server = type(command);
+      await server.said(/ready to serve client requests/);
+    } else if (command === "d-engine dev") {
+      interrupt(server!);
+      await server!.ended;
+      await checkDev(command);
+    } else {
+      const printed = await finish(command);
+      if (output !== undefined) assert.equal(printed.trimEnd(), output.trimEnd(), command);
+    }
+  }
+  assert.equal(replicas.length, 3);
+});
+
+test("dev falls back to random ports if a default port is in use", { timeout: 120_000 }, async (context) => {
+  // If this fails, another process has the port, which is just as good.
+  const occupant = createServer().on("error", () => {});
+  occupant.listen(2380, "127.0.0.1");
+  context.after(() => occupant.close());
+  const dev = new Program(context, ["dev", "--nodes", "1"]);
+  const [, port] = await dev.said(/port 23(?:79|80) is in use[^]*one node: n1 at 127\.0\.0\.1:(\d+)/);
+  assert.notEqual(port, "2379");
+});

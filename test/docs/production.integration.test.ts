@@ -1,0 +1,273 @@
+/**
+ * Runs the commands, settings and manifests of docs/production.md as printed, with three members on
+ * this machine. Only addresses, ports and directories are substituted. Member N listens on
+ * 127.0.0.N.
+ */
+import assert from "node:assert/strict";
+import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { parse, parseAllDocuments } from "yaml";
+import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { run } from "../../src/cli/test/world.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
+import { until } from "../../src/host/test/until.ts";
+
+const page = readFileSync(new URL("../../docs/production.md", import.meta.url), "utf8");
+const skip = process.platform === "linux" ? false : "only Linux has 127.0.0.2 without being told to";
+
+/** Returns the first code block in the given language under a heading. */
+function blockOf(heading: string, language: string): string {
+  const section = page.split(/^## /m).find((text) => text.startsWith(`${heading}\n`)) ?? "";
+  const found = new RegExp(`^\`\`\`${language}\\n([\\s\\S]*?)^\`\`\`$`, "m").exec(section)?.[1];
+  assert.ok(found !== undefined, `${heading} has a block of ${language}`);
+  return found;
+}
+
+/** Returns the arguments of each `d-engine` command in a section. */
+function commandsOf(heading: string): readonly string[] {
+  return blockOf(heading, "sh")
+    .replaceAll("\\\n", " ")
+    .split("\n")
+    .filter((line) => line.startsWith("d-engine "))
+    .map((line) => line.slice("d-engine ".length));
+}
+
+/** The guide's three machines, all mapped to this one. */
+class Machines {
+  readonly #context: TestContext;
+  readonly #ports: ReadonlyMap<string, number>;
+  readonly directory: string;
+
+  private constructor(context: TestContext, ports: readonly number[]) {
+    this.#context = context;
+    this.directory = temporaryDirectory(context);
+    this.#ports = new Map(["2379", "2380", "2381"].map((port, at) => [port, ports[at]!]));
+  }
+
+  static async of(context: TestContext): Promise<Machines> {
+    return new Machines(context, await freePorts(3));
+  }
+
+  /** Substitutes the local addresses and directories of member 1, 2 or 3 into the text. */
+  here(text: string, member = 1): string {
+    return text
+      .replace(/10\.0\.0\.(\d)/g, "127.0.0.$1")
+      .replace(/d-engine-(\d)\.d-engine/g, (_, pod: string) => `127.0.0.${Number(pod) + 1}`)
+      .replaceAll("0.0.0.0", `127.0.0.${member}`)
+      .replace(/:(2379|2380|2381)\b/g, (_, port: string) => `:${this.#ports.get(port)}`)
+      .replace(/(?<![\w.-])\/(etc|var|data|certs)(?=\/)/g, `${this.directory}/machine-${member}/$1`);
+  }
+
+  async run(command: string, member = 1): Promise<string> {
+    const ran = new Program(this.#context, this.here(command, member).split(/ +/), { cwd: this.directory });
+    assert.equal(await ran.ended, 0, `${command}\n${ran.stdout}${ran.stderr}`);
+    return ran.stdout;
+  }
+
+  start(words: readonly string[], environment: Readonly<Record<string, string>> = {}): Program {
+    return new Program(this.#context, words, { cwd: this.directory, environment });
+  }
+
+  copyCertificates(name: string, to: string, member: number): void {
+    cpSync(path.join(this.directory, "certs", name), this.here(to, member), { recursive: true });
+  }
+}
+
+const ready = (members: readonly Program[]): Promise<unknown> =>
+  Promise.all(members.map((member) => member.said(/ready to serve client requests/)));
+
+/** Enables auth, which adds checks, and waits until no member's status has a warning. */
+async function assertNoWarnings(machines: Machines): Promise<void> {
+  const files = path.join(machines.directory, "certs", "backup");
+  const tls = ["--cacert", `${files}/ca.pem`, "--cert", `${files}/cert.pem`, "--key", `${files}/key.pem`, "--timeout", "60s"];
+  const ask = async (member: number, command: string): Promise<string> => {
+    const ran = await run([...command.split(" "), "--endpoints", machines.here(`https://10.0.0.${member}:2379`), ...tls]);
+    assert.equal(ran.code, 0, ran.stderr);
+    return ran.stdout;
+  };
+  await ask(1, "user add root:secret");
+  await ask(1, "auth enable");
+  const isQuiet = async (member: number): Promise<void> => {
+    // The login shows that this member has applied the change.
+    await ask(member, "get colour --prefix --count-only --user root:secret");
+    await until(async () => !/^(warning|upgrade)/m.test(await ask(member, "status --user root:secret")), 30_000);
+  };
+  await Promise.all([1, 2, 3].map(isQuiet));
+}
+
+async function stop(members: readonly Program[]): Promise<void> {
+  for (const { child } of members) child.kill("SIGTERM");
+  // oxlint-disable-next-line no-await-in-loop -- they end together
+  for (const { ended, stderr } of members) assert.equal(await ended, 0, stderr);
+}
+
+test(
+  "three members start with the documented certificates, settings and unit, and are restored from their backup",
+  { skip, timeout: 300_000 },
+  async (context) => {
+    const machines = await Machines.of(context);
+    // oxlint-disable-next-line no-await-in-loop -- in their order
+    for (const command of commandsOf("TLS between members")) await machines.run(command);
+    const unit = blockOf("systemd", "ini");
+    const [, words = ""] = /^ExecStart=\S+\/d-engine (.*)$/m.exec(unit) ?? [];
+    const settings = blockOf("systemd", "yaml");
+    const file = "/etc/d-engine/d-engine.yaml";
+    assert.match(words, new RegExp(`^serve .*${file}$`));
+    const numbers = [1, 2, 3];
+    for (const member of numbers) {
+      machines.copyCertificates(`n${member}`, "/etc/d-engine/certs", member);
+      const own = settings.replace("name: n1", `name: n${member}`).replace(/^(listen-.*)10\.0\.0\.1/gm, `$110.0.0.${member}`);
+      writeFileSync(machines.here(file, member), machines.here(own, member));
+      // oxlint-disable-next-line no-await-in-loop -- one after the other
+      assert.match(await machines.run(words.replace("serve", "config check"), member), /^ok$/m);
+    }
+    const start = (): readonly Program[] => numbers.map((member) => machines.start(machines.here(words, member).split(" ")));
+    const members = start();
+    await ready(members);
+
+    const [save = "", status = "", ...others] = commandsOf("Backups");
+    assert.deepEqual(others, []);
+    const client = save.slice(save.indexOf("--endpoints"));
+    await machines.run(`put colour blue ${client}`);
+    await machines.run(save);
+    assert.match(await machines.run(status), /\b1\b/);
+    await machines.run(`put colour red ${client}`);
+    await stop(members);
+
+    const [, restore = ""] = /^d-engine (snapshot restore .*)$/m.exec(page) ?? [];
+    for (const member of numbers) {
+      const data = machines.here("/var/lib/d-engine/member", member);
+      renameSync(data, `${data}-aside`);
+      // oxlint-disable-next-line no-await-in-loop -- one after the other
+      await machines.run(restore.replace("--name n1", `--name n${member}`), member);
+    }
+    const restored = start();
+    await ready(restored);
+    assert.equal(await machines.run(`get colour --print-value-only ${client}`), "blue\n");
+    await assertNoWarnings(machines);
+    await stop(restored);
+  },
+);
+
+interface Variable {
+  readonly name: string;
+  readonly value?: string;
+  readonly valueFrom?: unknown;
+}
+
+interface Probe {
+  readonly httpGet: { readonly path: string; readonly port: string };
+}
+
+interface Container {
+  readonly args: readonly string[];
+  readonly env: readonly Variable[];
+  readonly ports: readonly { readonly name: string; readonly containerPort: number }[];
+  readonly startupProbe: Probe;
+  readonly livenessProbe: Probe;
+  readonly readinessProbe: Probe;
+  readonly volumeMounts: readonly { readonly name: string; readonly mountPath: string }[];
+}
+
+interface Manifest {
+  readonly kind: string;
+  readonly metadata: { readonly name: string };
+  readonly spec: {
+    readonly selector: object;
+    readonly ports: readonly { readonly port: number }[];
+    readonly serviceName: string;
+    readonly replicas: number;
+    readonly podManagementPolicy: string;
+    readonly template: {
+      readonly metadata: { readonly labels: object };
+      readonly spec: { readonly containers: readonly [Container]; readonly volumes: readonly { readonly name: string }[] };
+    };
+    readonly volumeClaimTemplates: readonly { readonly metadata: { readonly name: string } }[];
+  };
+}
+
+test(
+  "the documented StatefulSet's pods form a cluster, their probes report it, and every alert's metric exists",
+  { skip, timeout: 300_000 },
+  async (context) => {
+    const [service, budget, set] = parseAllDocuments(blockOf("Kubernetes", "yaml")).map((each) => each.toJS() as Manifest);
+    assert.ok(service !== undefined && budget !== undefined && set !== undefined);
+    assert.deepEqual([service.kind, budget.kind, set.kind], ["Service", "PodDisruptionBudget", "StatefulSet"]);
+    const { template, replicas } = set.spec;
+    const [container] = template.spec.containers;
+    // If these differed, Kubernetes would reject the manifest, or the pods would lack an address, a
+    // volume or a probe.
+    assert.equal(set.spec.serviceName, service.metadata.name);
+    assert.deepEqual(service.spec.selector, template.metadata.labels);
+    for (const { spec } of [budget, set]) assert.deepEqual(spec.selector, { matchLabels: template.metadata.labels });
+    const volumes = [
+      ...template.spec.volumes.map(({ name }) => name),
+      ...set.spec.volumeClaimTemplates.map(({ metadata }) => metadata.name),
+    ];
+    assert.deepEqual(container.volumeMounts.map(({ name }) => name).toSorted(), volumes.toSorted());
+    assert.equal(set.spec.podManagementPolicy, "Parallel");
+
+    const machines = await Machines.of(context);
+    // oxlint-disable-next-line no-await-in-loop -- in their order
+    for (const command of commandsOf("Kubernetes")) await machines.run(command);
+    const startPod = (pod: number): Program => {
+      const member = pod + 1;
+      const name = `${set.metadata.name}-${pod}`;
+      machines.copyCertificates("d-engine", "/certs/", member);
+      mkdirSync(machines.here("/data/", member), { recursive: true });
+      const environment = Object.fromEntries(
+        container.env.map((variable) => {
+          const value = variable.valueFrom === undefined ? (variable.value ?? "") : name;
+          return [variable.name, machines.here(value.replaceAll("$(D_ENGINE_NAME)", name), member)];
+        }),
+      );
+      return machines.start(container.args, environment);
+    };
+    const probe = async ({ httpGet }: Probe, pod: number): Promise<number> => {
+      const port = container.ports.find(({ name }) => name === httpGet.port)?.containerPort;
+      return (await fetch(machines.here(`http://0.0.0.0:${port}${httpGet.path}`, pod + 1))).status;
+    };
+
+    // A lone pod is live but not ready. If Kubernetes waited for each pod to be ready before
+    // starting the next, most would never start.
+    const first = startPod(0);
+    await first.said(/"metrics":/);
+    assert.equal(await probe(container.startupProbe, 0), 200);
+    assert.equal(await probe(container.livenessProbe, 0), 200);
+    assert.notEqual(await probe(container.readinessProbe, 0), 200);
+    const pods = [first, ...Array.from({ length: replicas - 1 }, (_, at) => startPod(at + 1))];
+    await ready(pods);
+    for (const pod of pods.keys()) {
+      assert.equal(await probe(container.livenessProbe, pod), 200); // oxlint-disable-line no-await-in-loop -- one after the other
+      assert.equal(await probe(container.readinessProbe, pod), 200); // oxlint-disable-line no-await-in-loop -- the same
+    }
+
+    const metrics = await (await fetch(machines.here("http://0.0.0.0:2381/metrics"))).text();
+    const { groups } = parse(blockOf("What to alert on", "yaml")) as {
+      readonly groups: readonly [{ readonly rules: readonly { readonly alert: string; readonly expr: string }[] }];
+    };
+    for (const { alert, expr } of groups[0].rules) {
+      const names = expr.match(/\b(?:etcd|d_engine)_\w+/g) ?? [];
+      assert.ok(names.length > 0 || expr.startsWith("up{"), alert);
+      for (const name of names) assert.match(metrics, new RegExp(`^${name}[ {]`, "m"), alert);
+    }
+    await assertNoWarnings(machines);
+    await stop(pods);
+  },
+);
+
+test("the documented image starts with settings that the CLI accepts", { timeout: 60_000 }, async (context) => {
+  const image = blockOf("Docker", "dockerfile");
+  const environment = Object.fromEntries(
+    [...image.matchAll(/^ENV (\w+)=(\S+)$/gm)].map(([, name = "", value = ""]) => [name, value]),
+  );
+  assert.deepEqual(Object.keys(environment), ["D_ENGINE_DATA_DIR"]);
+  const [, words = ""] = /^docker run .* d-engine (serve .*)$/m.exec(blockOf("Docker", "sh").replaceAll("\\\n", " ")) ?? [];
+  for (const started of ["serve", words]) {
+    const program = new Program(context, ["config", "check", ...started.split(" ").slice(1)], { environment });
+    assert.equal(await program.ended, 0, program.stderr); // oxlint-disable-line no-await-in-loop -- one after the other
+    assert.match(program.stdout, /^ok$/m);
+  }
+  assert.equal(existsSync("/data/member"), false);
+});

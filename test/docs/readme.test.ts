@@ -1,0 +1,64 @@
+/**
+ * Runs the README's examples on free ports without installing anything. The fresh-clone test in the
+ * integration tier runs its commands exactly as written.
+ */
+import assert from "node:assert/strict";
+import { readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { Program, startServer } from "../../src/cli/test/processes.ts";
+import { freePorts } from "../../src/host/node-free-ports.ts";
+import { VERSION } from "../../src/version.ts";
+import { DOCUMENTS, ROOT, blocksOf, makeApplication, runBlock } from "./documents.ts";
+import { COMMANDS, FILES, checkReplicas } from "./readme.ts";
+
+const options = { timeout: 120_000 };
+
+const runnable = blocksOf("README.md").filter(({ runs }) => runs);
+
+test("the README has code to run", () => {
+  assert.ok(runnable.length > 0);
+});
+
+for (const block of runnable) test(`the code at README.md:${block.line} runs`, options, (context) => runBlock(context, block));
+
+test("the README's replicas form one cluster, and their singleton fails over", options, async (context) => {
+  const ports = await freePorts(3);
+  const onFreePorts = (text: string): string => text.replaceAll(/:710([123])\b/g, (_, n: string) => `:${ports[Number(n) - 1]}`);
+  const cwd = makeApplication(context);
+  writeFileSync(path.join(cwd, "replica.mjs"), onFreePorts(FILES.get("replica.mjs")!));
+  const replicas = COMMANDS.filter(({ command }) => command.startsWith("node replica.mjs")).map(
+    ({ command }) => new Program(context, onFreePorts(command).split(" ").slice(1), { command: [process.execPath], cwd }),
+  );
+  await checkReplicas(replicas, ({ child }) => child.kill("SIGINT"));
+});
+
+test("the README's commands print the documented output when run in order on a new server", options, async (context) => {
+  const shown = COMMANDS.filter(({ command, output }) => output !== undefined && !command.startsWith("node "));
+  assert.ok(shown.some(({ command }) => command.startsWith("d-engine put")));
+  const { address } = await startServer(context);
+  for (const { command, output = "" } of shown) {
+    const [program, ...words] = command.split(" ");
+    if (program === "curl") {
+      const response = await fetch(words.at(-1)!.replace("127.0.0.1:2379", address));
+      assert.equal((await response.text()).trimEnd(), output.trimEnd(), command);
+      continue;
+    }
+    assert.equal(program, "d-engine", "this test can only run d-engine");
+    const ran = new Program(context, words, { environment: { D_ENGINE_ENDPOINTS: address } });
+    assert.equal(await ran.ended, 0, `${command}: ${ran.stderr}`);
+    assert.equal(ran.stdout, output, command);
+  }
+});
+
+/** Matches a package manager's command that names the package, as opposed to a path to its file. */
+const FETCH_BY_NAME = /\b(?:npx|bunx|(?:npm|pnpm|yarn|bun) (?:i|install|add|exec|dlx))(?: +-\S+)* +d-engine(?![\w.-])/;
+
+test("no document tells its reader to fetch the unpublished package from a registry", () => {
+  for (const command of ["npm install d-engine", "npx d-engine dev", "npm i -g d-engine@1"]) assert.match(command, FETCH_BY_NAME);
+  for (const document of DOCUMENTS) {
+    const text = readFileSync(path.join(ROOT, document), "utf8");
+    assert.equal(FETCH_BY_NAME.exec(text)?.[0], undefined, document);
+    for (const [file] of text.matchAll(/d-engine-[\d.]+\.tgz/g)) assert.equal(file, `d-engine-${VERSION}.tgz`, document);
+  }
+});

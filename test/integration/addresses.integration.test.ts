@@ -1,0 +1,95 @@
+/** Tests a member that comes back on another machine with the same disk and name, as a pod does. */
+import assert from "node:assert/strict";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { test } from "node:test";
+import type { EngineOptions } from "d-engine";
+import { whyNoNamespaces } from "../chaos/namespace-network.ts";
+import { NamespaceRouter, type RoutedMachine } from "../chaos/namespaces.ts";
+import type { Order, TestNode } from "../support/orders.ts";
+import { leaderOf, NodeProcess } from "../support/process-cluster.ts";
+
+const skip = (await whyNoNamespaces()) ?? false;
+const NAMES = ["n1", "n2", "n3"];
+/**
+ * The guarantee is about a second, and the rest is slack for a busy machine. A dial times out only
+ * after 5 s.
+ */
+const FOUND_MS_MAX = 4_000;
+
+async function startOn(
+  { namespace }: RoutedMachine,
+  { name, ip, directory }: Record<"name" | "ip" | "directory", string>,
+): Promise<TestNode> {
+  await namespace.run([`mount --no-mtab --bind '${path.join(directory, "hosts")}' /etc/hosts`]);
+  const options: EngineOptions = {
+    name,
+    dataDir: path.join(directory, name),
+    peer: { listen: `${ip}:2380`, advertise: `${name}.test:2380`, insecure: true },
+    bootstrap: Object.fromEntries(NAMES.map((each) => [each, `${each}.test:2380`])),
+  };
+  const program = new URL("node-process.js", import.meta.url);
+  const node = new NodeProcess<Order>(name, { program, args: [JSON.stringify(options)], launcher: namespace.launcher });
+  await node.start();
+  return node;
+}
+
+test(
+  "a member that returns with a new IP under the same name is found in about a second",
+  { skip, timeout: 120_000 },
+  async (t) => {
+    const directory = mkdtempSync(path.join(tmpdir(), "d-engine-test-"));
+    const router = await NamespaceRouter.open();
+    const nodes = new Map<string, TestNode>();
+    t.after(async () => {
+      await Promise.all([...nodes.values()].map((node) => node.kill()));
+      await router.close();
+      rmSync(directory, { recursive: true, force: true });
+    });
+    const machines = new Map<string, RoutedMachine>();
+    const lines = new Map<string, string>();
+    const setHost = (name: string, ip: string): void => {
+      lines.set(name, `${ip} ${name}.test\n`);
+      writeFileSync(path.join(directory, "hosts"), [...lines.values()].join(""));
+    };
+    const start = async (name: string, ip: string): Promise<void> => {
+      nodes.set(name, await startOn(machines.get(name)!, { name, ip, directory }));
+    };
+    for (const name of NAMES) machines.set(name, await router.addMachine());
+    for (const [name, { ip }] of machines) setHost(name, ip);
+    await Promise.all([...machines].map(([name, { ip }]) => start(name, ip)));
+    await Promise.all([...nodes.values()].map((node) => node.ask({ kind: "leader" })));
+    const leader = await leaderOf([...nodes.values()]);
+    const name = NAMES.find((each) => each !== leader.name)!;
+
+    /** The old machine goes silent without closing its connections. */
+    const move = async (): Promise<RoutedMachine> => {
+      const { ip } = machines.get(name)!;
+      await router.namespace.run([`ip rule add to ${ip}/24 blackhole`, `ip rule add from ${ip}/24 blackhole`]);
+      await nodes.get(name)!.kill();
+      const machine = await router.addMachine();
+      machines.set(name, machine);
+      return machine;
+    };
+    /** A member learns of the leader only over a connection that the leader dialed. */
+    const isFoundAt = async (ip: string): Promise<void> => {
+      await start(name, ip);
+      const began = performance.now();
+      await nodes.get(name)!.ask({ kind: "leader" });
+      const ms = Math.round(performance.now() - began);
+      t.diagnostic(`found at ${ip} after ${ms} ms`);
+      assert.ok(ms < FOUND_MS_MAX, `${ms} ms`);
+    };
+
+    await t.test("by its call, while the name still gives the old IP", async () => isFoundAt((await move()).ip));
+
+    await t.test("by the changed hosts file, if it does not listen at the IP that it calls from", async () => {
+      const { ip, namespace } = await move();
+      const second = ip.replace(/2$/, "3");
+      await namespace.run([`ip address add ${second}/24 dev eth0`]);
+      setHost(name, second);
+      await isFoundAt(second);
+    });
+  },
+);

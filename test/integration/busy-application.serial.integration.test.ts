@@ -1,0 +1,114 @@
+/**
+ * Tests that a node keeps working and upholds its guarantees while the application blocks its main
+ * thread or the thread pool.
+ */
+import assert from "node:assert/strict";
+import { spawnSync } from "node:child_process";
+import { test } from "node:test";
+import { leadershipSeenBy, withCluster, type LoadResult, type TestNode, type WatchedSoFar } from "../support/orders.ts";
+
+const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
+
+const load = (node: TestNode, ms: number, prefix: string, clients = 4): Promise<LoadResult> =>
+  node.ask<LoadResult>({ kind: "load", load: { clients, ms, valueBytes: 256, prefix } });
+
+/** Pins all of the process's threads to one core. Returns false if the command is unavailable. */
+const pinToOneCore = ({ pid }: TestNode): boolean =>
+  spawnSync("taskset", ["-a", "-p", "-c", "0", String(pid)], { stdio: "ignore" }).status === 0;
+
+const told = (name: string, { writes, failed, p50Ms, p99Ms, maxMs, errors }: LoadResult): string =>
+  `${name}: ${writes} writes, p50 ${p50Ms.toFixed(1)} ms, p99 ${p99Ms.toFixed(1)} ms, longest ${maxMs.toFixed(0)} ms, ${failed} failed ${errors.join("; ")}`;
+
+test(
+  "no election or failed call while the leader's application blocks its main thread for 10 s, then hashes passwords for 30 s",
+  { timeout: 120_000 },
+  async (t) => {
+    await withCluster({ nodes: 3 }, async (cluster) => {
+      const leader = await cluster.leader();
+      const followers = cluster.nodes.filter((node) => node !== leader);
+      const before = await leadershipSeenBy(cluster.nodes);
+
+      const blocked = leader.ask({ kind: "block", ms: 10_000 });
+      const [throughFollower] = await Promise.all([load(followers[0] as TestNode, 9_500, "a/"), blocked]);
+      t.diagnostic(told("through a follower, the leader's main thread blocked", throughFollower));
+      assert.equal(throughFollower.failed, 0);
+      assert.ok(throughFollower.writes > 100, "writes go on through the follower");
+      assert.deepEqual(await leadershipSeenBy(cluster.nodes), before);
+
+      const pinned = pinToOneCore(leader);
+      t.diagnostic(
+        pinned
+          ? "all threads of the leader's process on one core"
+          : "taskset is not there: the leader's threads were not kept on one core",
+      );
+      const [hashed] = await Promise.all([load(leader, 29_000, "b/"), leader.ask({ kind: "hash", inFlight: 8, ms: 30_000 })]);
+      t.diagnostic(told("in the leader, eight hashes in flight", hashed));
+      assert.equal(hashed.failed, 0);
+      assert.deepEqual(await leadershipSeenBy(cluster.nodes), before);
+      assert.ok(hashed.p99Ms < 50, `p99 of writes was ${hashed.p99Ms.toFixed(1)} ms`);
+    });
+  },
+);
+
+test("a node works while the pool's only thread is permanently blocked", { timeout: 60_000 }, async (t) => {
+  await withCluster({ nodes: 3, env: { UV_THREADPOOL_SIZE: "1" } }, async (cluster) => {
+    for (const node of cluster.nodes) await node.ask({ kind: "blockPool", threads: 4 });
+    const leader = await cluster.leader();
+    const result = await load(leader, 2_000, "a/");
+    t.diagnostic(told("pool blocked everywhere", result));
+    assert.equal(result.failed, 0);
+    assert.ok(result.writes > 50);
+    // A node that starts with its pool blocked can also open its files and reach its peers.
+    const [follower] = await cluster.followers();
+    await follower?.kill();
+    await follower?.start();
+    await follower?.ask({ kind: "blockPool", threads: 4 });
+    await follower?.ask({ kind: "leader" });
+    const after = await load(follower as TestNode, 1_000, "b/");
+    assert.equal(after.failed, 0);
+    assert.ok(after.writes > 10);
+  });
+});
+
+test(
+  "memory stays bounded and no event is lost while the main thread is blocked for 10 s at 100,000 events per second",
+  { timeout: 120_000 },
+  async (t) => {
+    // Each of 25 watches sees 4,500 writes per second. Whatever is unread at the end is still in
+    // the history, which retains the last 100,000 revisions.
+    const watches = 25;
+    const perSecond = 4_500;
+    await withCluster({ nodes: 3 }, async (cluster) => {
+      const leader = await cluster.leader();
+      const [watcher] = await cluster.followers();
+      assert.ok(watcher !== undefined);
+      await watcher.ask({ kind: "watch", prefix: "flood/", watches });
+      const flood = (ms: number): Promise<LoadResult> =>
+        leader.ask<LoadResult>({ kind: "load", load: { clients: 200, ms, valueBytes: 16, prefix: "flood/", perSecond } });
+      // Establish a baseline for memory growth while the main thread is still reading.
+      const warm = await flood(3_000);
+      await watcher.ask<WatchedSoFar>({ kind: "watched" });
+      const rssBefore = await watcher.ask<number>({ kind: "memory" });
+
+      const [unread] = await Promise.all([flood(9_500), watcher.ask({ kind: "block", ms: 10_000 })]);
+      const rssAfter = await watcher.ask<number>({ kind: "memory" });
+      const grown = (rssAfter - rssBefore) / (1 << 20);
+      t.diagnostic(
+        `${((unread.writes * watches) / 9.5).toFixed(0)} events/s for 9.5 s; the watcher's process grew by ${grown.toFixed(0)} MiB, from ${(rssBefore / (1 << 20)).toFixed(0)}`,
+      );
+      assert.equal(warm.failed + unread.failed, 0);
+
+      const wanted = (warm.writes + unread.writes) * watches;
+      let seen = await watcher.ask<WatchedSoFar>({ kind: "watched" });
+      for (let i = 0; seen.events < wanted && seen.ended === "" && i < 600; i += 1) {
+        await sleep(50);
+        seen = await watcher.ask<WatchedSoFar>({ kind: "watched" });
+      }
+      assert.deepEqual(
+        { events: seen.events, outOfOrder: seen.outOfOrder, ended: seen.ended },
+        { events: wanted, outOfOrder: 0, ended: "" },
+      );
+      assert.ok(grown < 64, `resident memory grew by ${grown.toFixed(0)} MiB`);
+    });
+  },
+);

@@ -1,0 +1,74 @@
+/**
+ * Kills and stops three real processes, with real disks and sockets, under load. No acknowledged
+ * write may be lost, and the history must be linearizable.
+ */
+import { test } from "node:test";
+import { withCluster } from "../support/orders.ts";
+import { RecordedClients } from "../support/recorded-clients.ts";
+import { judge, untilService } from "../support/failover-times.ts";
+
+const sleep = (ms: number): Promise<void> => new Promise((resolve) => setTimeout(resolve, ms));
+
+test(
+  "another node takes over while the leader is stopped, and the old leader serves no stale data when it resumes",
+  { timeout: 120_000 },
+  async (t) => {
+    await withCluster({ nodes: 3 }, async (cluster) => {
+      const clients = new RecordedClients();
+      clients.start(cluster.nodes, 2);
+      const probes: Promise<unknown>[] = [];
+      for (let round = 0; round < 4; round += 1) {
+        await sleep(300);
+        const leader = await cluster.leader();
+        const others = cluster.nodes.filter((node) => node !== leader);
+        const stoppedAt = performance.now();
+        leader.signal("SIGSTOP");
+        t.diagnostic(`service after SIGSTOP of the leader: ${(await untilService(clients, others, stoppedAt)).toFixed(0)} ms`);
+        // These reads queue up at the stopped process after the others have written. A node that
+        // served them from an expired lease would return stale data.
+        for (let i = 0; i < 20; i += 1) {
+          probes.push(
+            clients.call(`probe ${i}`, leader, { kind: "get", keys: [`key/${i % 8}`] }, i % 2 === 0 ? "lease" : "linearizable"),
+          );
+          await sleep(20);
+        }
+        leader.signal("SIGCONT");
+        await leader.ask({ kind: "leader" });
+      }
+      await Promise.all(probes);
+      await clients.stop();
+      const { operations, unknown } = await clients.check(cluster.nodes);
+      t.diagnostic(`${operations} operations, ${unknown} of unknown outcome`);
+    });
+  },
+);
+
+test(
+  "no acknowledged write is lost when all three nodes are killed simultaneously under load",
+  { timeout: 180_000 },
+  async (t) => {
+    await withCluster({ nodes: 3 }, async (cluster) => {
+      const clients = new RecordedClients();
+      clients.start(cluster.nodes, 2);
+      const times: number[] = [];
+      for (let trial = 0; trial < 5; trial += 1) {
+        await sleep(500);
+        await Promise.all(cluster.nodes.map((node) => node.kill()));
+        let up = 0;
+        let majorityAt = 0;
+        await Promise.all(
+          cluster.nodes.map(async (node) => {
+            await node.start();
+            up += 1;
+            if (up === 2) majorityAt = performance.now();
+          }),
+        );
+        times.push(await untilService(clients, cluster.nodes, majorityAt));
+      }
+      await clients.stop();
+      const { operations, unknown } = await clients.check(cluster.nodes);
+      t.diagnostic(`${operations} operations, ${unknown} of unknown outcome, ${clients.acknowledgedWrites} acknowledged writes`);
+      judge("service after all three were killed, from a majority being up", times, (line) => t.diagnostic(line));
+    });
+  },
+);

@@ -1,0 +1,112 @@
+/** Tests that every example exits cleanly, as does the demo with piped commands. */
+import assert from "node:assert/strict";
+import { mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { test } from "node:test";
+import { examples, root, run } from "./examples.ts";
+
+async function inDirectory(body: (directory: string) => Promise<void>): Promise<void> {
+  const directory = mkdtempSync(path.join(tmpdir(), "d-engine-example-"));
+  try {
+    await body(directory);
+  } finally {
+    rmSync(directory, { recursive: true, force: true });
+  }
+}
+
+const said: Readonly<Record<string, RegExp>> = {
+  "single-node.js": /^started 1 times, revision 2\nsession\/ann \{ page: '\/' \}\n$/,
+  "three-nodes.js": /^a leader was elected true\nhello\nhello\n\[ 'n1 voter', 'n2 voter', 'n3 voter' \]\nstill here\n$/,
+  "watch-config.js": /revision 5: \{ 'config\/log-level': 'debug' \}\n$/,
+  "counter.js": /^raised by 20\n$/,
+  "bank.js": /^opened \d+ and \d+\nthe leader is closed\nfive transfers, one refused\nin all 150\n$/,
+  "errors.js": /^refused: prefix\nin use: dataDir\nAbortError did not happen\n$/,
+};
+
+test("this file lists every example", () => {
+  assert.deepEqual(
+    readdirSync(examples).filter((name) => name.endsWith(".js")),
+    Object.keys(said).toSorted(),
+  );
+});
+
+for (const [name, expected] of Object.entries(said)) {
+  test(`the example ${name} runs, and runs again with the data of its first run`, { timeout: 60_000 }, async () => {
+    await inDirectory(async (directory) => {
+      const first = await run(path.join(examples, name), [], { kind: "none" }, directory);
+      assert.match(first.output, expected);
+      assert.equal(first.code, 0, first.output);
+      const second = await run(path.join(examples, name), [], { kind: "none" }, directory);
+      assert.equal(second.code, 0, second.output);
+    });
+  });
+}
+
+test("the bundle example builds and runs", { timeout: 60_000 }, async () => {
+  await inDirectory(async (directory) => {
+    const built = await run(path.join(examples, "bundle/build.js"), [directory], { kind: "none" }, root);
+    assert.equal(built.code, 0, built.output);
+    const ran = await run(path.join(directory, "application.js"), [], { kind: "none" }, directory);
+    assert.equal(ran.output, "bundled: yes\n");
+    assert.equal(ran.code, 0);
+  });
+});
+
+test("the service sells each seat once even though one of its three replicas is killed", { timeout: 120_000 }, async () => {
+  const { code, output } = await run(path.join(examples, "service/main.js"), [], { kind: "none" }, root);
+  assert.deepEqual(output.trimEnd().split("\n"), [
+    "before the flag is set: the sale is not open",
+    ...["sold", "sold", "sold", "too many requests"].map((answer) => `ann asks: ${answer}`),
+    "the front desk was killed, and one of 2 replicas has taken over",
+    "4 of 10 guests got the last 4 seats",
+    "report: 5 sold, 5 delivered",
+    "etcd_server_has_leader 1",
+  ]);
+  assert.equal(code, 0);
+});
+
+const demo = path.join(examples, "demo/main.js");
+test("the demo reads commands from a pipe", { timeout: 60_000 }, async () => {
+  const commands = [
+    "put a 1",
+    "get a",
+    "cas a 1 2",
+    "cas a 1 3",
+    // One watch per node, so the killed node has one too.
+    "watch b",
+    "watch b",
+    "watch b",
+    "put b/x y",
+    "range",
+    "del a",
+    "get a",
+    "members",
+    "kill",
+    "put c after",
+    "get c",
+    "nonsense",
+    "put",
+    "quit",
+  ];
+  const { code, output } = await run(demo, [], { kind: "lines", text: `${commands.join("\n")}\n` }, root);
+  const expected = [
+    /ok, revision 2\n/,
+    /a = 1 +\(revision 2, version 1\)\n/,
+    /swapped\n/,
+    /refused: the value is another\n/,
+    /watch on n\d: put b\/x = y/,
+    /2 keys, as of revision 4\n/,
+    /deleted, revision 5\n/,
+    /\(no such key\)\n/,
+    /, leader\n/,
+    /n\d is dead; n\d and n\d still run\n/,
+    /its watch has ended with it: watch again/,
+    /n\d leads, in term \d+\n/,
+    /c = after/,
+    /unknown command nonsense/,
+    /usage: put KEY VALUE/,
+  ];
+  for (const each of expected) assert.match(output, each);
+  assert.equal(code, 0, output);
+});

@@ -1,0 +1,111 @@
+/**
+ * Tests that a held lease survives a busy application but not a hung one, and that the holder
+ * learns immediately whether it still has the lease.
+ */
+import assert from "node:assert/strict";
+import { mkdtemp, rm, writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { test } from "node:test";
+import { withCluster, type Performed, type StillHeld, type TestNode } from "../support/orders.ts";
+
+const TTL_MS = 2_000;
+const BLOCK_MS = 5_000;
+
+const isThere = async (node: TestNode, key: string): Promise<boolean> => {
+  const { values } = await node.ask<Performed>({
+    kind: "perform",
+    body: { kind: "get", keys: [key] },
+    consistency: "linearizable",
+  });
+  return values?.[0]?.value !== undefined;
+};
+
+test(
+  "a lease survives its holder's main thread blocking for longer than the TTL, unless the holder sets a lower limit",
+  { timeout: 60_000 },
+  async (t) => {
+    await withCluster({ nodes: 3 }, async (cluster) => {
+      const [busy, hanging] = await cluster.followers();
+      const leader = await cluster.leader();
+      assert.ok(busy !== undefined && hanging !== undefined);
+      await busy.ask({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 30_000, key: "busy" });
+      await hanging.ask({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 1_000, key: "hanging" });
+      const [kept, lost] = await Promise.all([
+        busy.ask<StillHeld>({ kind: "blockHolding", ms: BLOCK_MS }),
+        hanging.ask<StillHeld>({ kind: "blockHolding", ms: BLOCK_MS }),
+      ]);
+      t.diagnostic(`after ${BLOCK_MS} ms: ${kept.remainingMs.toFixed(0)} ms left where it was kept`);
+      assert.equal(kept.thrown, undefined);
+      assert.ok(kept.remainingMs > 0 && kept.remainingMs < TTL_MS);
+      assert.deepEqual(lost, { remainingMs: 0, thrown: "LOST" });
+      assert.equal(await isThere(leader, "busy"), true);
+      assert.equal(await isThere(leader, "hanging"), false);
+    });
+  },
+);
+
+/**
+ * Returns a script that patches the wall clock in every thread of a process to jump an hour ahead
+ * once the file exists.
+ */
+const clockSetBy = (file: string): string => `
+  const { existsSync } = require("node:fs");
+  const wallNow = Date.now;
+  let isSet = false;
+  let lookAt = 0;
+  Date.now = () => {
+    const now = wallNow();
+    if (!isSet && now >= lookAt) {
+      isSet = existsSync(${JSON.stringify(file)});
+      lookAt = now + 20;
+    }
+    return now + (isSet ? 3_600_000 : 0);
+  };
+`;
+
+test(
+  "a lease survives its holder's wall clock jumping an hour ahead",
+  { timeout: 60_000, skip: process.platform === "linux" ? false : "only on Linux can a node tell this from a suspension" },
+  async (t) => {
+    const directory = await mkdtemp(path.join(tmpdir(), "d-engine-clock-"));
+    t.after(() => rm(directory, { recursive: true, force: true }));
+    const signal = path.join(directory, "set");
+    const preloaded = path.join(directory, "clock.cjs");
+    await writeFile(preloaded, clockSetBy(signal));
+    await withCluster({ nodes: 1, execArgv: ["--require", preloaded] }, async (cluster) => {
+      const node = await cluster.leader();
+      await node.ask({ kind: "hold", ttlMs: TTL_MS, appLagMsMax: 30_000, key: "held" });
+      await writeFile(signal, "");
+      const held = await node.ask<StillHeld>({ kind: "blockHolding", ms: BLOCK_MS });
+      assert.equal(held.thrown, undefined);
+      assert.ok(held.remainingMs > 0);
+      assert.equal(await isThere(node, "held"), true);
+    });
+  },
+);
+
+for (const [nodes, name] of [
+  [1, "a lease that nobody renews ends in time although a single member is killed again and again"],
+  [3, "a lease that nobody renews ends in time although three members of one machine are killed again and again"],
+] as const) {
+  test(name, { timeout: 60_000 }, async (t) => {
+    await withCluster({ nodes }, async (cluster) => {
+      const ttlMs = 5_000;
+      const heldAt = performance.now();
+      await (await cluster.leader()).ask({ kind: "hold", ttlMs, appLagMsMax: 30_000, key: "held" });
+      const starts: number[] = [];
+      do {
+        await Promise.all(cluster.nodes.map((node) => node.kill()));
+        starts.push(performance.now());
+        await Promise.all(cluster.nodes.map((node) => node.start()));
+      } while (await isThere(await cluster.leader(), "held"));
+      const livedMs = performance.now() - heldAt;
+      t.diagnostic(`${starts.length} starts in ${livedMs.toFixed(0)} ms`);
+      assert.ok(livedMs >= ttlMs, "the lease lives for its whole time to live");
+      // The holder was killed before the first start and has not renewed the lease since.
+      const [first = 0, lastToFindIt = first] = [starts[0], starts.at(-2)];
+      assert.ok(lastToFindIt - first < ttlMs, "no start after its time to live finds the lease");
+    });
+  });
+}

@@ -1,0 +1,46 @@
+/**
+ * Tests that callers need not wait for a five-second sync. A stall on a follower's disk goes
+ * unnoticed, and a leader whose disk stalls transfers leadership so that no caller waits for an
+ * election.
+ */
+import assert from "node:assert/strict";
+import { existsSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { leadershipSeenBy, withCluster, type LoadResult, type NodeSummary, type TestNode } from "../support/orders.ts";
+
+const STALL_MS = 5_000;
+
+test(
+  "no call fails during a five-second sync on a follower, or on the leader, which transfers leadership",
+  { timeout: 120_000 },
+  async (t) => {
+    const workerUrl = new URL("faulty/worker.js", import.meta.url).href;
+    await withCluster({ nodes: 3, engine: { workerUrl } }, async (cluster) => {
+      const leader = await cluster.leader();
+      const followers = cluster.nodes.filter((node) => node !== leader);
+      const before = await leadershipSeenBy(cluster.nodes);
+      const termBefore = (await leader.ask<NodeSummary>({ kind: "status" })).term ?? 0;
+      const stall = async (name: string, node: TestNode, from: TestNode): Promise<void> => {
+        const order = path.join(cluster.directory, `n${cluster.nodes.indexOf(node) + 1}.fault`);
+        writeFileSync(order, `stall ${STALL_MS}`);
+        const result = await from.ask<LoadResult>({
+          kind: "load",
+          load: { clients: 8, ms: STALL_MS + 2_000, valueBytes: 256, prefix: `${name}/` },
+        });
+        t.diagnostic(
+          `${name}'s disk stalled: ${result.writes} writes, longest ${result.maxMs.toFixed(0)} ms, ${result.failed} failed ${result.errors.join("; ")}`,
+        );
+        assert.ok(!existsSync(order), "the disk has stalled");
+        assert.equal(result.failed, 0);
+        assert.ok(result.maxMs < STALL_MS - 1_500, "the other two have acknowledged writes in the meantime");
+      };
+      await stall("follower", followers[0] as TestNode, leader);
+      assert.deepEqual(await leadershipSeenBy(cluster.nodes), before, "there was no election");
+      await stall("leader", leader, followers[1] as TestNode);
+      const { isLeader, term } = await leader.ask<NodeSummary>({ kind: "status" });
+      assert.equal(isLeader, false);
+      assert.equal(term, termBefore + 1, "the leader has handed over once, and nobody has campaigned");
+    });
+  },
+);

@@ -1,0 +1,84 @@
+/** Runs scripts/test.mjs on a small project whose tests pass, fail, crash and hang. */
+import assert from "node:assert/strict";
+import { cpSync, readFileSync } from "node:fs";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
+import { until } from "../../src/host/test/until.ts";
+import { write } from "../support/toolchain.ts";
+
+const options = { skip: process.platform === "win32", timeout: 120_000 };
+
+/** `files` maps the stem of each test file to its code. */
+function createProject(context: TestContext, files: Readonly<Record<string, string>>): string {
+  const directory = temporaryDirectory(context);
+  cpSync(new URL("../../scripts", import.meta.url), path.join(directory, "scripts"), { recursive: true });
+  const run = "node run.mjs";
+  write(directory, {
+    "package.json": JSON.stringify({ type: "module", scripts: { test: `${run} quick`, "test:simulation": `${run} simulation` } }),
+    "run.mjs": `import { test } from "./scripts/test.mjs"; process.exitCode = await test([process.argv[2]], process.argv.slice(3));`,
+  });
+  for (const [name, code] of Object.entries(files))
+    write(directory, { [`src/${name}.test.ts`]: "", [`dist/${name}.test.js`]: `import { test } from "node:test"; ${code}` });
+  return directory;
+}
+
+async function shell(context: TestContext, cwd: string, command: string): Promise<{ status: number | string; output: string }> {
+  const program = new Program(context, ["-c", command], { command: ["sh"], cwd });
+  return { status: await program.ended, output: program.stdout };
+}
+
+test("each file runs in exactly one tier", options, async (context) => {
+  const names = ["a", "simulation.b", "c.integration", "d.serial.integration", "e.simulation", "f.interop"];
+  const cwd = createProject(context, Object.fromEntries(names.map((name) => [name, 'test("t", () => {});'])));
+  const ran: string[][] = [];
+  for (const tier of ["quick", "integration", "simulation", "interop"]) {
+    const { output } = await shell(context, cwd, `node run.mjs ${tier} --verbose --no-install`);
+    ran.push([...output.matchAll(/^ok src\/(.*)\.test\.ts/gm)].map(([, name]) => name!).toSorted());
+  }
+  assert.deepEqual(ran, [names.slice(0, 2), names.slice(2, 4), [names[4]], [names[5]]]);
+});
+
+test("a failure prints a command that reruns only that test", options, async (context) => {
+  const cwd = createProject(context, {
+    "a.simulation": `test("passes", () => {}); test("it's (nested)", (t) => t.test("inner", () => { throw new Error("the reason"); }));`,
+  });
+  const first = await shell(context, cwd, "npm run test:simulation");
+  assert.equal(first.status, 1);
+  assert.match(first.output, /inner\nError: the reason[^]*\n1 passed, 1 failed\n$/);
+  const again = await shell(context, cwd, /Run: (.*)/.exec(first.output)![1]!);
+  assert.match(again.output, /the reason[^]*\n0 passed, 1 failed\n$/);
+  assert.doesNotMatch(again.output, /Skipped/);
+});
+
+test("a file fails if it crashes, exits early or has no test, and so does a filter without a match", options, async (context) => {
+  const cwd = createProject(context, {
+    crashes: 'test("t", () => process.kill(process.pid, "SIGKILL"));',
+    empty: "",
+    exits:
+      'test("a", () => new Promise((resolve) => setTimeout(resolve, 200))); test("b", () => new Promise(() => setTimeout(process.exit, 200, 0)));',
+    "throws-late": 'test("t", () => void setTimeout(() => { throw new Error("too late"); }, 100));',
+  });
+  const { status, output } = await shell(context, cwd, "npm test");
+  assert.equal(status, 1);
+  for (const name of ["crashes", "empty", "exits", "throws-late"]) assert.match(output, new RegExp(`Failed: src/${name}\\.`));
+  assert.match(output, /too late/);
+  assert.equal((await shell(context, cwd, "npm test -- nothing")).status, 1);
+});
+
+test("--seconds lists the unfinished files, and Ctrl-C leaves no process behind", options, async (context) => {
+  const cwd = createProject(context, {
+    hangs: `import { writeFileSync } from "node:fs"; writeFileSync("pid", String(process.pid));
+      test("t", () => new Promise((resolve) => setTimeout(resolve, 100_000)));`,
+  });
+  const interrupted = new Program(context, ["run.mjs", "quick"], { command: [process.execPath], cwd });
+  const pid = (): number => Number(readFileSync(path.join(cwd, "pid"), { encoding: "utf8", flag: "a+" }));
+  await until(() => pid() > 0, 60_000);
+  interrupted.child.kill("SIGINT");
+  assert.equal(await interrupted.ended, 130);
+  await until(async () => !/^[^Z]/.test((await shell(context, cwd, `ps -o stat= -p ${pid()}`)).output), 60_000);
+
+  const { status, output } = await shell(context, cwd, "npm test -- --seconds 1");
+  assert.equal(status, 0);
+  assert.match(output, /Out of time for:\n {2}src\/hangs\.test\.ts/);
+});

@@ -1,0 +1,102 @@
+/**
+ * Reads the client requests in a stopped member's Raft log, in the JSON form of `model.EtcdRequest`
+ * from etcd's robustness framework. Its validator replays them to learn what every watch and every
+ * read of a past revision should have returned. The log is the source, and not a watch, so that the
+ * expected history does not come from the code under test.
+ */
+import assert from "node:assert/strict";
+import * as command from "../../../src/core/kv/commands/command.ts";
+import { readTxn } from "../../../src/core/kv/commands/txn-codec.ts";
+import { isOneKey, type TxnCommand, type TxnCommandOp, type TxnCompare } from "../../../src/core/kv/commands/txn-command.ts";
+import { readCommands } from "../../../src/node/consensus/applier.ts";
+import { text } from "../../../src/server/test/wire.ts";
+import { openStorage } from "../../../src/storage/thread/disk-client.ts";
+import { openInlineDisk } from "../../../src/storage/thread/disk-thread.ts";
+
+/** Commands that the members propose for themselves, and that change no key. */
+const INTERNAL = new Set([command.OP_SESSION_OPEN, command.OP_SESSION_CLOSE, command.OP_HISTORY_LIMITS]);
+/** The framework stores a hash in place of a value of this length or more. */
+const HASHED_VALUE_LENGTH = 20;
+
+/** Returns a JSON array. The member must never have discarded a part of its log. */
+export async function persistedRequests(directory: string): Promise<string> {
+  const storage = await openStorage({ port: await openInlineDisk({ directory, unsafeNoFsync: false }) });
+  const requests: object[] = [];
+  const seen = new Set<string>();
+  const reader = new command.CommandReader();
+  try {
+    assert.ok(storage.firstIndex <= 2, `the log in ${directory} starts at index ${storage.firstIndex}`);
+    for (let from = storage.firstIndex; from <= storage.lastIndex;) {
+      for (const entry of await storage.read({ from, through: storage.lastIndex, bytesMax: 1 << 20 })) {
+        from++;
+        const { commands, count, session, featureLevel } = readCommands(entry);
+        if (commands !== undefined) reader.open(commands, featureLevel);
+        for (let i = 0; i < count; i++) {
+          assert.equal(reader.next(), undefined);
+          if (INTERNAL.has(reader.op)) continue;
+          // A command that was proposed twice is applied once.
+          const id = session === undefined ? `${entry.index}/${i}` : `${session.high}/${session.low}/${session.sequence + i}`;
+          if (!seen.has(id)) requests.push(requestOf(reader));
+          seen.add(id);
+        }
+      }
+    }
+  } finally {
+    await storage.close();
+  }
+  // Lease ids have 64 bits, so they are strings until here.
+  return JSON.stringify(requests).replaceAll(/"LeaseID":"(-?\d+)"/g, '"LeaseID":$1');
+}
+
+function requestOf(reader: command.CommandReader): object {
+  const single = (operation: object): object => ({ Type: "txn", Txn: { OperationsOnSuccess: [operation] } });
+  const lease = (reader.flags & command.FLAG_COMMAND_LEASE) === 0 ? undefined : reader.lease;
+  switch (reader.op) {
+    case command.OP_PUT:
+      return single(put(reader.key(), reader.value(), lease));
+    case command.OP_DELETE_KEY:
+      return single(deletion(reader.key()));
+    case command.OP_TXN: {
+      const { compare, success, failure } = readTxn(reader.value()) as TxnCommand;
+      const Conditions = compare.map(conditionOf);
+      return {
+        Type: "txn",
+        Txn: { Conditions, OperationsOnSuccess: success.flatMap(writeOf), OperationsOnFailure: failure.flatMap(writeOf) },
+      };
+    }
+    case command.OP_COMPACT:
+      return { Type: "compact", Compact: { Revision: reader.number(0) } };
+    case command.OP_LEASE_GRANT:
+      return { Type: "leaseGrant", LeaseGrant: { LeaseID: leaseId(lease) } };
+    case command.OP_LEASE_REVOKE:
+      return { Type: "leaseRevoke", LeaseRevoke: { LeaseID: leaseId(lease) } };
+    default:
+      return assert.fail(`the framework's traffic has no command ${reader.op}`);
+  }
+}
+
+function conditionOf({ where, target, result, number }: TxnCompare): object {
+  assert.ok(isOneKey(where) && result === "equal" && (target === "version" || target === "modRevision"));
+  return { Key: text(where), [target === "version" ? "ExpectedVersion" : "ExpectedRevision"]: number };
+}
+
+/** Reads are omitted, because a replay needs only the state after each request. */
+function writeOf(op: TxnCommandOp): readonly object[] {
+  if (op.kind === "get" || op.kind === "range") return [];
+  if (op.kind === "put") return [put(op.key, op.value, op.lease)];
+  assert.ok(op.kind === "delete" && isOneKey(op.where));
+  return [deletion(op.where)];
+}
+
+function put(key: Uint8Array, value: Uint8Array, lease: string | undefined): object {
+  assert.ok(value.length < HASHED_VALUE_LENGTH);
+  return { Type: "put-operation", Put: { Key: text(key), Value: { Value: text(value) }, LeaseID: leaseId(lease) } };
+}
+
+function deletion(key: Uint8Array): object {
+  return { Type: "delete-operation", Delete: { Key: text(key) } };
+}
+
+function leaseId(hex = "0"): string {
+  return String(BigInt.asIntN(64, BigInt(`0x${hex}`)));
+}

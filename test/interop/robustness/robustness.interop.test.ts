@@ -1,0 +1,132 @@
+/**
+ * Runs etcd's robustness framework against three processes. Each round starts a cluster, runs one of
+ * the framework's workloads through one fault, and validates linearizability, the watch guarantees
+ * and reads of past revisions. ETCD_ROBUSTNESS names the program built from driver/.
+ *
+ * D_ENGINE_ROBUSTNESS_ROUNDS sets the number of rounds. 44 cover every workload with every fault.
+ */
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { Program, temporaryDirectory } from "../../../src/cli/test/processes.ts";
+import { SimRandom } from "../../../src/testing/simulated/sim-random.ts";
+import { Faults } from "../../chaos/faults.ts";
+import type { SeenMembers } from "../../chaos/member-orders.ts";
+import { ChaosMembers } from "../../chaos/members.ts";
+import { ProxyNetwork } from "../../chaos/proxy-network.ts";
+import { persistedRequests } from "./persisted-requests.ts";
+
+const { ETCD_ROBUSTNESS: DRIVER, D_ENGINE_ROBUSTNESS_ROUNDS: ROUNDS = "4" } = process.env;
+const NAMES = ["n1", "n2", "n3"];
+const WORKLOADS = ["EtcdPutDeleteLease", "Kubernetes", "EtcdPut", "KubernetesCreateDelete"];
+/** The length is coprime to that of WORKLOADS, so that the rounds reach every pair. */
+const FAULTS = [
+  "kill -9 of the leader",
+  "pause of the leader",
+  "partition, leader alone",
+  "member replacement",
+  "kill -9 of all",
+  "partition, one way",
+  "pause",
+  "replacement of a wiped member",
+  "kill -9",
+  "partition in halves",
+  "kill -9 of a majority",
+];
+const PASSED = { assumptions: "Success", linearization: "Success", watch: "Success", serializable: "Success" };
+/** The check that must reject each doctored history of driver/mutants.go. */
+const MUTANTS = {
+  "lost event": ["watch", /broke Reliable/],
+  "repeated event": ["watch", /broke (Unique|Ordered)/],
+  "progress goes back": ["watch", /broke Bookmarkable/],
+  "wrong linearizable read": ["linearization", /illegal/],
+  "wrong stale read": ["serializable", /didn't match/],
+} as const;
+
+interface Outcome {
+  readonly verdict: typeof PASSED;
+  readonly mutants: Readonly<Record<string, typeof PASSED>>;
+  readonly operations: number;
+  readonly failed: number;
+  readonly staleReads: number;
+  readonly events: number;
+  readonly validationMs: number;
+}
+
+/** Replaces n2 or n3. n1 stays, because its log must be complete. */
+async function replace(members: ChaosMembers, random: SimRandom, isRemovedFirst: boolean): Promise<void> {
+  const victim = random.pick(members.all.slice(1));
+  const roleOfVictim = async (): Promise<string | undefined> => {
+    const seen = await members.ask<SeenMembers>({ kind: "members" });
+    return seen === undefined ? "unknown" : seen.members.find(({ name }) => name === victim.name)?.role;
+  };
+  if (isRemovedFirst) {
+    victim.isWanted = false;
+    while ((await roleOfVictim()) !== undefined) {
+      await members.ask({ kind: "change", change: { kind: "remove", name: victim.name } });
+      await sleep(100);
+    }
+    await victim.retire();
+    victim.isWanted = true;
+  } else await victim.wipe();
+  await victim.start();
+  while (victim.status?.isReady !== true || (await roleOfVictim()) !== "voter") await sleep(100);
+}
+
+async function runRound(context: TestContext, round: number, workload: string, fault: string): Promise<Outcome> {
+  const findings: string[] = [];
+  const note = (): void => {};
+  // Registered before the directory, so that the members stop before it is removed.
+  context.after(() => members.close());
+  const members = new ChaosMembers({
+    directory: temporaryDirectory(context),
+    network: await ProxyNetwork.open(NAMES),
+    names: NAMES,
+    founders: NAMES,
+    keepsLog: true,
+    note,
+    onTold: () => {},
+    onFinding: (finding) => findings.push(finding),
+  });
+  await members.start();
+  const flags = [`-traffic=${workload}`, `-mutants=${round === 0}`, ...members.all.map(({ clientAddress }) => clientAddress)];
+  const driver = new Program(context, flags, { command: [DRIVER!] });
+  await driver.said(/^running$/m);
+
+  const random = new SimRandom(round);
+  if (fault.includes("replacement")) await replace(members, random, fault === "member replacement");
+  // The fault outlasts the election timeout.
+  else assert.ok(await new Faults(members, { random, note }).inject(fault, random.between(2_000, 3_500)));
+  driver.child.stdin!.write("\n");
+  // The driver has its own timeouts, which say what is missing.
+  while (!driver.stdout.includes("recorded\n") && driver.child.exitCode === null)
+    await sleep(100, undefined, { signal: context.signal });
+  await driver.said(/^recorded$/m);
+
+  await members.close();
+  assert.deepEqual(findings, []);
+  driver.child.stdin!.end(await persistedRequests(members.all[0]!.dataDir));
+  await driver.ended;
+  const outcome = JSON.parse((await driver.said(/^outcome (.*)\n/m))[1]!) as Outcome;
+  const { verdict, operations, failed, staleReads, events, validationMs } = outcome;
+  context.diagnostic(
+    `${operations} operations, ${failed} failed, ${staleReads} stale reads, ${events} watch events; validated in ${validationMs} ms`,
+  );
+  assert.deepEqual(verdict, PASSED, `${JSON.stringify(verdict)}\n${(driver.stdout + driver.stderr).slice(0, 20_000)}`);
+  assert.ok(events > 0);
+  return outcome;
+}
+
+const skip = DRIVER === undefined && "ETCD_ROBUSTNESS names no driver";
+for (let round = 0; round < Number(ROUNDS); round++) {
+  const [workload, fault] = [WORKLOADS[round % WORKLOADS.length]!, FAULTS[round % FAULTS.length]!];
+  const title = `etcd's robustness framework accepts the history of a cluster with faults, round ${round + 1}: ${workload}, ${fault}`;
+  void test(title, { skip, timeout: 600_000 }, async (context) => {
+    const { mutants } = await runRound(context, round, workload, fault);
+    if (round > 0) return;
+    for (const [name, [check, reason]] of Object.entries(MUTANTS)) {
+      assert.match(mutants[name]![check], reason, name);
+      context.diagnostic(`doctored history "${name}": ${check} ${mutants[name]![check].split(" - ")[0]}`);
+    }
+  });
+}

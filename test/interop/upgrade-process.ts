@@ -1,0 +1,102 @@
+/**
+ * Runs a node for upgrade.interop.test.ts. The engine is imported by path so that the test can
+ * build it from the sources of the previous or the next version.
+ *
+ *   node upgrade-process.js OPTIONS
+ *
+ * OPTIONS are the options of Engine.open, as JSON.
+ */
+import { writeFile } from "node:fs/promises";
+import { Engine, type EngineOptions } from "../../src/index.ts";
+import { serveOrders, tell, type CommonOrder, type Leadership } from "../support/process-cluster.ts";
+
+export type UpgradeOrder =
+  /** Writes and reads continuously until "stop". Every write uses a unique key under `prefix`. */
+  | { readonly kind: "write"; readonly prefix: string; readonly clients: number }
+  /** Replies with a WrittenSoFar. */
+  | { readonly kind: "stop" }
+  /** Replies with the distinct values of all keys, and the key count. */
+  | { readonly kind: "values" }
+  | { readonly kind: "hash"; readonly revision: number | undefined }
+  | { readonly kind: "backup"; readonly file: string }
+  /** Makes this node the leader. */
+  | { readonly kind: "lead" }
+  | { readonly kind: "finishUpgrade" }
+  | { readonly kind: "featureLevels" }
+  /** Replies with each member's peer address. */
+  | { readonly kind: "addresses" }
+  | CommonOrder;
+
+export interface WrittenSoFar {
+  readonly writes: number;
+  readonly errors: readonly string[];
+}
+
+const options = JSON.parse(process.argv[2] ?? "{}") as EngineOptions;
+const engine = await serveOrders(() => Engine.open({ ...options, log: tell }), carryOut);
+
+let isWriting = false;
+let writes = 0;
+let errors: string[] = [];
+let clients: readonly Promise<void>[] = [];
+
+async function write(prefix: string): Promise<void> {
+  for (let count = 0; isWriting && errors.length < 10; count++) {
+    const key = `${prefix}/${count}`;
+    try {
+      await engine.put(key, "written");
+      writes++;
+      if ((await engine.get(key)) === undefined) errors.push(`${key} is not there`);
+    } catch (error) {
+      errors.push(`${key}: ${String(error)}`);
+    }
+  }
+}
+
+/** Renewals are urgent writes, which reach the leader by a different path than puts. */
+async function renew(): Promise<void> {
+  const lease = await engine.lease({ ttlMs: 60_000 });
+  while (isWriting) await lease.renew();
+  await lease.revoke();
+}
+
+async function carryOut(order: UpgradeOrder): Promise<unknown> {
+  switch (order.kind) {
+    case "write":
+      isWriting = true;
+      clients = Array.from({ length: order.clients }, (_, client) => write(`${order.prefix}/${client}`));
+      clients = [...clients, renew().catch((error: unknown) => void errors.push(`a lease: ${String(error)}`))];
+      return undefined;
+    case "stop": {
+      isWriting = false;
+      await Promise.all(clients);
+      const result: WrittenSoFar = { writes, errors };
+      writes = 0;
+      errors = [];
+      return result;
+    }
+    case "values": {
+      const { kvs } = await engine.range({ all: true });
+      return { values: [...new Set(kvs.map((kv) => kv.text()))], count: kvs.length };
+    }
+    case "hash":
+      return engine.maintenance.hash({ revision: order.revision });
+    case "backup":
+      return writeFile(order.file, engine.maintenance.backup());
+    case "lead":
+      return engine.cluster.moveLeader(engine.memberId);
+    case "finishUpgrade":
+      return engine.cluster.finishUpgrade();
+    case "featureLevels":
+      return (await engine.maintenance.status()).featureLevels;
+    case "addresses":
+      return (await engine.members()).members.map(({ peerAddress }) => peerAddress);
+    case "leader": {
+      const { term } = await engine.waitReady({ timeoutMs: 30_000 });
+      return { isLeader: engine.isLeader(), term } satisfies Leadership;
+    }
+    case "close":
+      await engine.close();
+      return undefined;
+  }
+}

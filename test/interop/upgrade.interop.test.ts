@@ -1,0 +1,329 @@
+/**
+ * Tests rolling upgrades and restarts of three continuously writing processes. The earlier version
+ * comes from Git history. The next version is the current source with a few edits that add a new
+ * command.
+ */
+import assert from "node:assert/strict";
+import { cpSync, createReadStream, mkdtempSync, renameSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { pathToFileURL } from "node:url";
+import { FEATURE_LEVEL } from "../../src/core/levels.ts";
+import { freeAddresses } from "../../src/host/node-free-ports.ts";
+import { Engine, type EngineOptions, type FeatureLevelState, type HashResult, type LogRecord } from "../../src/index.ts";
+import { buildEdited, type Edit } from "../simulation/mutants/canary-bundle.ts";
+import { NEXT_EDITS, NEXT_LEVEL, NEXT_PUT, NEXT_VERSION } from "../simulation/mutants/next-version.ts";
+import { VERSION } from "../../src/version.ts";
+import { buildEarlier, LACKS_HISTORY } from "./earlier-version.ts";
+import { NodeProcess, OrderFailure, ProcessCluster } from "../support/process-cluster.ts";
+import type { UpgradeOrder, WrittenSoFar } from "./upgrade-process.ts";
+
+type Node = NodeProcess<UpgradeOrder>;
+
+const PRESENT = new URL("upgrade-process.js", import.meta.url);
+const CLIENTS = 4;
+
+/** In the next version, a put is a new command that marks the value. */
+const NEXT: readonly Edit[] = [
+  ...NEXT_EDITS,
+  { file: "version.ts", find: `VERSION = "${VERSION}"`, replace: `VERSION = "${NEXT_VERSION}"` },
+  {
+    file: "core/kv/machine/machine.ts",
+    find: "this.table.value(kept).slice() : commands.value();",
+    replace: `this.table.value(kept).slice() : commands.op === ${NEXT_PUT} ? Uint8Array.of(...commands.value(), 0x32) : commands.value();`,
+  },
+];
+
+class Upgrade {
+  readonly cluster: ProcessCluster<UpgradeOrder>;
+  readonly onTold: (node: string, what: unknown) => void;
+  readonly #logs: readonly LogRecord[];
+  #writes = 0;
+  #runs = 0;
+
+  constructor(cluster: ProcessCluster<UpgradeOrder>, logs: LogRecord[]) {
+    this.cluster = cluster;
+    this.#logs = logs;
+    this.onTold = (_, what) => logs.push(what as LogRecord);
+  }
+
+  /** Starts a node writing under new keys. */
+  async write(node: Node): Promise<void> {
+    await node.ask({ kind: "write", prefix: `${node.name}/${this.#runs++}`, clients: CLIENTS });
+  }
+
+  /** Asserts that none of the node's calls failed. */
+  async stopWriting(node: Node): Promise<void> {
+    const { writes, errors } = await node.ask<WrittenSoFar>({ kind: "stop" });
+    assert.deepEqual(errors, [], `calls of ${node.name} failed`);
+    assert.ok(writes > 0, `${node.name} has written something`);
+    this.#writes += writes;
+  }
+
+  /** Restarts each node in turn with the given program while the others write. */
+  async roll(
+    program: URL,
+    { onDown, onUp }: { onDown?(node: Node): void; onUp?(node: Node): Promise<void> } = {},
+  ): Promise<void> {
+    for (const node of this.cluster.nodes) {
+      await sleep(300);
+      await this.stopWriting(node);
+      await node.close();
+      onDown?.(node);
+      await sleep(300);
+      await node.start(program);
+      await node.ask({ kind: "leader" });
+      await this.write(node);
+      await onUp?.(node);
+    }
+    await sleep(300);
+  }
+
+  /** Checks that no write is lost and that all members have the same data. Returns the values. */
+  async check(t: TestContext, nodes: readonly Node[] = this.cluster.nodes): Promise<readonly string[]> {
+    for (const node of nodes) await this.stopWriting(node);
+    const found: { readonly values: readonly string[]; readonly count: number }[] = [];
+    // These reads are linearizable, which ensures that each member has applied everything.
+    for (const node of nodes) found.push(await node.ask({ kind: "values" }));
+    const { values, count } = found[0]!;
+    assert.equal(count, this.#writes);
+    const hashes: HashResult[] = [];
+    for (const node of nodes) hashes.push(await node.ask({ kind: "hash", revision: hashes[0]?.revision }));
+    assert.deepEqual(
+      hashes.map(({ hash }) => hash),
+      hashes.map(() => hashes[0]!.hash),
+    );
+    t.diagnostic(`${count} writes, revision ${hashes[0]!.revision}`);
+    return values.toSorted();
+  }
+
+  /** Waits for a log message. */
+  async logged(pattern: RegExp): Promise<void> {
+    const isThere = (): boolean => this.#logs.some(({ message, fields }) => pattern.test(`${message} ${JSON.stringify(fields)}`));
+    for (let waited = 0; !isThere(); waited += 50) {
+      assert.ok(waited < 20_000, `the log has ${pattern}: ${JSON.stringify(this.#logs.slice(-5))}`);
+      await sleep(50);
+    }
+  }
+}
+
+const levelsOf = (node: Node): Promise<FeatureLevelState> => node.ask({ kind: "featureLevels" });
+
+async function withUpgrade(
+  run: (upgrade: Upgrade, next: URL) => Promise<void>,
+  {
+    begins = () => PRESENT,
+    ...more
+  }: Pick<EngineOptions, "finishUpgradeAfterMs"> & { readonly begins?: (next: URL) => URL } = {},
+): Promise<void> {
+  const { file, close } = await buildEdited(NEXT, "test/interop/upgrade-process.ts");
+  const next = pathToFileURL(file);
+  try {
+    // Run inline, because the worker files are from the current version.
+    await withCluster(begins(next), { thread: "inline", ...more }, (upgrade) => run(upgrade, next));
+  } finally {
+    await close();
+  }
+}
+
+async function withCluster(
+  program: URL,
+  engine: Partial<EngineOptions>,
+  run: (upgrade: Upgrade) => Promise<void>,
+): Promise<void> {
+  const logs: LogRecord[] = [];
+  const cluster = await ProcessCluster.create<UpgradeOrder>({
+    nodes: 3,
+    engine: { timeoutMs: 10_000, ...engine },
+    program,
+    onTold: (_, what) => logs.push(what as LogRecord),
+  });
+  try {
+    await cluster.start();
+    const upgrade = new Upgrade(cluster, logs);
+    for (const node of cluster.nodes) await upgrade.write(node);
+    await run(upgrade);
+  } finally {
+    await cluster.close();
+  }
+}
+
+test(
+  "a version 0.1 cluster is upgraded, rolled back and upgraded permanently",
+  { timeout: 180_000, skip: LACKS_HISTORY },
+  async (t) => {
+    const directory = mkdtempSync(path.join(tmpdir(), "d-engine-earlier-"));
+    t.after(() => rmSync(directory, { recursive: true, force: true }));
+    const earlier = await buildEarlier("test/interop/upgrade-process.ts", directory);
+    await withCluster(earlier, {}, async (upgrade) => {
+      const [n1, n2, n3] = upgrade.cluster.nodes as readonly [Node, Node, Node];
+      const backup = path.join(directory, "backup");
+      await n1.ask({ kind: "backup", file: backup });
+      await Engine.restore({ from: createReadStream(backup), dataDir: path.join(directory, "restored") });
+      // While n1 is the only member on its version, let each version lead the other.
+      const leadInTurns = async (node: Node): Promise<void> => {
+        for (const leader of node === n1 ? [n1, n2] : []) {
+          await leader.ask({ kind: "lead" });
+          await sleep(500);
+        }
+      };
+      await upgrade.roll(PRESENT, { onUp: leadInTurns });
+      await upgrade.roll(earlier, { onUp: leadInTurns });
+      await upgrade.roll(PRESENT, {
+        onUp: async (node) => {
+          if (node !== n3) await assert.rejects(n1.ask({ kind: "finishUpgrade" }), /REFUSED.*an older version still runs/);
+        },
+      });
+      assert.deepEqual(await levelsOf(n2), { cluster: 1, newest: FEATURE_LEVEL, heldBackBy: [] });
+
+      const [join, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
+      const log = (record: LogRecord): void => upgrade.onTold("n4", record);
+      const n4 = await Engine.open({ dataDir: path.join(directory, "n4"), name: "n4", peer: { listen: own["n4"]! }, join, log });
+      try {
+        await upgrade.logged(/takes new members only after its upgrade is finished/);
+        assert.equal(await n2.ask({ kind: "finishUpgrade" }), FEATURE_LEVEL);
+        await n4.waitReady({ timeoutMs: 30_000 });
+      } finally {
+        await n4.close();
+      }
+      assert.deepEqual(await upgrade.check(t), ["written"]);
+    });
+  },
+);
+
+test("a rolling restart in which each member loses its disk fails no call", { timeout: 120_000 }, async (t) => {
+  await withCluster(PRESENT, { ifWiped: "replace" }, async (upgrade) => {
+    await upgrade.roll(PRESENT, {
+      onDown: ({ name }) => rmSync(path.join(upgrade.cluster.directory, name), { recursive: true }),
+    });
+    assert.deepEqual(await upgrade.check(t), ["written"]);
+  });
+});
+
+test("a rolling restart in which the new process starts first, as with pm2, fails no call", { timeout: 120_000 }, async (t) => {
+  await withCluster(PRESENT, { waitForDirMs: 60_000 }, async (upgrade) => {
+    const successors = upgrade.cluster.nodes.map((node) => node.twin());
+    try {
+      for (const [at, node] of upgrade.cluster.nodes.entries()) {
+        const successor = successors[at]!;
+        const opening = successor.start();
+        assert.equal(await Promise.race([opening, sleep(1_000, "it waits")]), "it waits");
+        await upgrade.stopWriting(node);
+        await Promise.all([node.close(), opening]);
+        await successor.ask({ kind: "leader" });
+        await upgrade.write(successor);
+      }
+      assert.deepEqual(await upgrade.check(t, successors), ["written"]);
+    } finally {
+      await Promise.all(successors.map((node) => node.kill()));
+    }
+  });
+});
+
+test("a rolling upgrade fails no call, and older versions are rejected once it is finished", { timeout: 120_000 }, async (t) => {
+  await withUpgrade(async (upgrade, next) => {
+    const { cluster } = upgrade;
+    const [n1, n2, n3] = cluster.nodes as readonly [Node, Node, Node];
+    const directory = path.join(cluster.directory, "n3");
+    await upgrade.roll(next, {
+      onDown: (node) => {
+        if (node === n3) cpSync(directory, `${directory}-before`, { recursive: true, filter: (file) => !file.endsWith(".sock") });
+      },
+      onUp: async (node) => {
+        if (node === n3) return;
+        const older = node === n1 ? ["n2", "n3"] : ["n3"];
+        assert.deepEqual(await levelsOf(node), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: older });
+        await assert.rejects(
+          n2.ask({ kind: "finishUpgrade" }),
+          (error) =>
+            error instanceof OrderFailure && error.code === "REFUSED" && error.message.endsWith(`runs on ${older.join(", ")}`),
+        );
+      },
+    });
+    assert.deepEqual(await levelsOf(n2), { cluster: FEATURE_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
+    assert.equal(await n2.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
+    assert.equal(await n1.ask({ kind: "finishUpgrade" }), NEXT_LEVEL);
+    await sleep(300);
+    assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
+
+    await n3.close();
+    await assert.rejects(
+      n3.start(PRESENT),
+      new RegExp(
+        `level ${NEXT_LEVEL}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${NEXT_VERSION}: use that version`,
+      ),
+    );
+    await n3.start(next);
+    assert.deepEqual(await n3.ask({ kind: "values" }), await n1.ask({ kind: "values" }));
+    await n3.close();
+    // Its pre-upgrade directory does not know about the new level, but the other members do.
+    renameSync(directory, `${directory}-after`);
+    renameSync(`${directory}-before`, directory);
+    await n3.start(PRESENT);
+    await upgrade.logged(
+      /a majority of the members refuses this one: the cluster has feature level \d+, which needs d-engine 99\.0\.0 or later/,
+    );
+    await n3.kill();
+
+    const [addresses, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
+    const options: EngineOptions = {
+      dataDir: path.join(cluster.directory, "n4"),
+      name: "n4",
+      thread: "inline",
+      peer: { listen: own["n4"]! },
+      join: addresses,
+    };
+    const n4 = new NodeProcess<UpgradeOrder>("n4", {
+      program: PRESENT,
+      args: [JSON.stringify(options)],
+      onTold: upgrade.onTold,
+    });
+    try {
+      await n4.start();
+      await upgrade.logged(/has not joined its cluster yet .*needs d-engine 99\.0\.0 or later/);
+    } finally {
+      await n4.kill();
+    }
+  });
+});
+
+test(
+  "an upgrade finishes automatically once all members have run the newer version long enough",
+  { timeout: 120_000 },
+  async (t) => {
+    const finishes = async (upgrade: Upgrade, next: URL): Promise<void> => {
+      await upgrade.roll(next, {
+        onUp: async (node) => {
+          if (node.name !== "n3") assert.equal((await levelsOf(node)).cluster, FEATURE_LEVEL);
+        },
+      });
+      await upgrade.logged(/the feature level has risen/);
+      await sleep(300);
+      assert.deepEqual(await upgrade.check(t), ["written", "written2"]);
+    };
+    await withUpgrade(finishes, { finishUpgradeAfterMs: 1_000 });
+  },
+);
+
+test("a new cluster starts at the highest level that all its members support", { timeout: 60_000 }, async (t) => {
+  const isNewest = async (upgrade: Upgrade): Promise<void> => {
+    assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), { cluster: NEXT_LEVEL, newest: NEXT_LEVEL, heldBackBy: [] });
+    assert.deepEqual(await upgrade.check(t), ["written2"]);
+  };
+  await withUpgrade(isNewest, { begins: (next) => next });
+});
+
+test("all members can roll back to the older version until the upgrade is finished", { timeout: 120_000 }, async (t) => {
+  await withUpgrade(async (upgrade, next) => {
+    await upgrade.roll(next);
+    await upgrade.roll(PRESENT);
+    assert.deepEqual(await upgrade.check(t), ["written"]);
+    assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), {
+      cluster: FEATURE_LEVEL,
+      newest: FEATURE_LEVEL,
+      heldBackBy: [],
+    });
+  });
+});

@@ -1,0 +1,72 @@
+/**
+ * Bundles the package with webpack and Vite. package.integration.test.ts covers esbuild, and
+ * next.interop.test.ts covers Next.js.
+ */
+import assert from "node:assert/strict";
+import { cpSync, readdirSync } from "node:fs";
+import path from "node:path";
+import { test } from "node:test";
+import { install, makeDirectory, run, runNode, write } from "../support/toolchain.ts";
+import { APPLICATION, SERVED, WEBPACK } from "../support/bundled-application.ts";
+
+/** The documented workaround for bundlers that omit the worker files. */
+function copyThreads(directory: string, to: string): void {
+  const dist = path.join(directory, "node_modules/d-engine/dist");
+  for (const name of readdirSync(dist)) if (name.endsWith("worker.mjs")) cpSync(path.join(dist, name), path.join(to, name));
+}
+
+test("applications built by webpack and by Vite start the engine's threads", { timeout: 600_000 }, (t) => {
+  const directory = install([WEBPACK, "vite@8.4.5"]);
+  if (directory === undefined) return t.skip("webpack and Vite cannot be installed from npm here");
+  write(directory, {
+    "application.js": APPLICATION,
+    // A minimal configuration for a Node.js application.
+    "webpack.mjs": `
+      import webpack from "webpack";
+      const common = { mode: "production", target: "node", entry: "./application.js" };
+      const commonjs = { ...common, optimization: { minimize: false }, output: { path: process.cwd() + "/commonjs", filename: "application.cjs" } };
+      const modules = {
+        ...common,
+        optimization: { minimize: false },
+        experiments: { outputModule: true },
+        output: { path: process.cwd() + "/modules", filename: "application.mjs", module: true },
+      };
+      const without = {
+        ...common,
+        externals: /^d-engine($|\\/)/,
+        externalsType: "commonjs",
+        output: { path: process.cwd() + "/without", filename: "application.cjs" },
+      };
+      webpack([commonjs, modules, without], (error, stats) => {
+        if (error === null && !stats.hasErrors()) return;
+        console.error(error ?? stats.toString({ all: false, errors: true }));
+        process.exitCode = 1;
+      });`,
+    "vite.config.mjs": `export default { build: { ssr: "application.js", outDir: process.env.OUT }, ssr: JSON.parse(process.env.SSR) };`,
+  });
+  runNode(directory, "webpack.mjs");
+  assert.deepEqual(readdirSync(path.join(directory, "without")), ["application.cjs"]);
+  assert.equal(runNode(directory, "without/application.cjs"), SERVED);
+  // Put the bundles in a separate directory so that they cannot resolve anything from node_modules.
+  const elsewhere = makeDirectory();
+  for (const name of ["commonjs", "modules"]) cpSync(path.join(directory, name), path.join(elsewhere, name), { recursive: true });
+  assert.equal(runNode(elsewhere, "commonjs/application.cjs"), SERVED);
+  assert.equal(runNode(elsewhere, "modules/application.mjs"), SERVED);
+
+  const build = (out: string, ssr: object): void => {
+    const environment = { OUT: out, SSR: JSON.stringify(ssr) };
+    const { status, output } = run(directory, process.execPath, ["node_modules/vite/bin/vite.js", "build"], environment);
+    assert.equal(status, 0, output);
+  };
+  build("external", {});
+  assert.equal(runNode(directory, "external/application.mjs"), SERVED);
+  build("excepted", { noExternal: true, external: ["d-engine"] });
+  assert.equal(runNode(directory, "excepted/application.mjs"), SERVED);
+  build("whole", { noExternal: true });
+  cpSync(path.join(directory, "whole"), path.join(elsewhere, "whole"), { recursive: true });
+  const { status, output } = run(elsewhere, process.execPath, ["whole/application.mjs"]);
+  assert.equal(status, 1);
+  assert.match(output, /worker\.mjs is missing.* looks like a bundle/);
+  copyThreads(directory, path.join(elsewhere, "whole"));
+  assert.equal(runNode(elsewhere, "whole/application.mjs"), SERVED);
+});

@@ -1,0 +1,299 @@
+/**
+ * Lists the package's exports. Adding, renaming or removing one requires updating this list and
+ * CHANGELOG.md.
+ */
+import assert from "node:assert/strict";
+import { existsSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import * as usage from "./api-usage.ts";
+
+const root = fileURLToPath(new URL("../..", import.meta.url));
+
+interface EntryPoint {
+  readonly source: string;
+  readonly values: readonly string[];
+  readonly types: readonly string[];
+}
+
+const ENTRY_POINTS: Readonly<Record<string, EntryPoint>> = {
+  "d-engine": {
+    source: "src/index.ts",
+    values: ["Engine", "EngineError", "connect"],
+    types: [
+      "AnyEngineError",
+      "AuditOptions",
+      "AuditOutcome",
+      "AuditRule",
+      "Auth",
+      "AuthRole",
+      "AuthStatus",
+      "AuthUser",
+      "Bytes",
+      "CallOptions",
+      "CampaignOptions",
+      "CertificateStatus",
+      "Client",
+      "CloseOptions",
+      "Cluster",
+      "ClusterId",
+      "Collection",
+      "CollectionOptions",
+      "CollectionView",
+      "Comparison",
+      "ConnectAuthOptions",
+      "ConnectOptions",
+      "ConnectTlsOptions",
+      "Consistency",
+      "DeleteOp",
+      "DeleteOptions",
+      "DeleteResult",
+      "DocumentSchema",
+      "Election",
+      "Engine",
+      "EngineOptions",
+      "EngineState",
+      "ErrorCode",
+      "ErrorDetails",
+      "FeatureLevelState",
+      "GetOp",
+      "HashResult",
+      "Held",
+      "HeldContext",
+      "HistoryOptions",
+      "IncrementOp",
+      "IncrementOptions",
+      "Item",
+      "ItemEvent",
+      "ItemWatch",
+      "Key",
+      "KeyMeta",
+      "KeyRange",
+      "KeyValue",
+      "LeaderInfo",
+      "Leadership",
+      "Lease",
+      "LeaseId",
+      "LeaseInfo",
+      "LeaseOptions",
+      "Leases",
+      "LimitStatus",
+      "LimitsOf",
+      "LiveCopy",
+      "Lock",
+      "LockOptions",
+      "LogRecord",
+      "Maintenance",
+      "Match",
+      "Member",
+      "MemberId",
+      "Members",
+      "ModuleRef",
+      "NewMember",
+      "NewUser",
+      "Op",
+      "OpResult",
+      "OpResults",
+      "PeerOptions",
+      "Permission",
+      "Presence",
+      "PutOp",
+      "PutOptions",
+      "PutResult",
+      "RangeOp",
+      "RangeOptions",
+      "RangeResult",
+      "ReadOptions",
+      "RecoverOptions",
+      "RecoverResult",
+      "RegisterOptions",
+      "RemoteClient",
+      "RestoreOptions",
+      "RestoreResult",
+      "Revision",
+      "Scan",
+      "Schedule",
+      "ScheduleContext",
+      "ScheduleOptions",
+      "Singleton",
+      "SingletonOptions",
+      "SkippedTick",
+      "Status",
+      "Target",
+      "TlsOptions",
+      "Txn",
+      "TxnOp",
+      "TxnResult",
+      "UsageLimits",
+      "Value",
+      "ValueIssue",
+      "View",
+      "ViewChange",
+      "Watch",
+      "WatchBatch",
+      "WatchEvent",
+      "WatchOptions",
+    ],
+  },
+  // Re-exports all types of "d-engine" and has none of its own.
+  "d-engine/client": { source: "src/remote/index.ts", values: ["EngineError", "connect"], types: [] },
+  "d-engine/raft": {
+    source: "src/raft.ts",
+    values: ["RaftNode"],
+    types: [
+      "Command",
+      "ModuleRef",
+      "OpenStateMachine",
+      "Proposed",
+      "QueryOptions",
+      "RaftNode",
+      "RaftNodeOptions",
+      "StateMachine",
+    ],
+  },
+  "d-engine/server": {
+    source: "src/server/index.ts",
+    values: ["serve"],
+    types: ["AuthOptions", "OidcOptions", "ServeOptions", "Server", "ServerTlsOptions", "SignedTokenOptions"],
+  },
+  "d-engine/storage": {
+    source: "src/storage/index.ts",
+    values: [
+      "ENTRY_HEADER_BYTES",
+      "createMemoryStorage",
+      "decodeEntry",
+      "entryPayload",
+      "logStoreSuite",
+      "openDiskStorage",
+      "openMemoryRecordStore",
+      "openSegmentRecordStore",
+      "recordStoreSuite",
+      "sealEntry",
+    ],
+    types: [
+      "DiskStorageOptions",
+      "Entry",
+      "EntryKind",
+      "LogStore",
+      "LogWrite",
+      "ModuleRef",
+      "OpenRecordStore",
+      "RecordBatch",
+      "RecordRange",
+      "RecordStore",
+      "RecordStoreCapabilities",
+      "Recovered",
+      "RecoveredLog",
+      "SegmentRecordStoreOptions",
+      "SnapshotMeta",
+      "StateStore",
+      "Storage",
+      "StoreHeader",
+      "SuiteCase",
+      "Vote",
+    ],
+  },
+};
+
+/** Extracts the type names that an index exports. Index files are handwritten and contain little else. */
+function exportedTypes(source: string): readonly string[] {
+  const names: string[] = [];
+  for (const [, list = ""] of source.matchAll(/^export type \{([^}]*)\}/gm)) {
+    for (const name of list.split(","))
+      if (name.trim() !== "")
+        names.push(
+          name
+            .trim()
+            .split(/\s+as\s+/)
+            .at(-1)!,
+        );
+  }
+  for (const [, name = ""] of source.matchAll(/^export (?:type|interface) (\w+)/gm)) names.push(name);
+  for (const [, list = ""] of source.matchAll(/^export \{([^}]*)\}/gm)) {
+    for (const [, name = ""] of list.matchAll(/\btype (\w+)/g)) names.push(name);
+  }
+  return names.toSorted();
+}
+
+for (const [name, { source, values, types }] of Object.entries(ENTRY_POINTS)) {
+  test(`${name} exports exactly these values`, async () => {
+    const module = (await import(name)) as object;
+    assert.deepEqual(Object.keys(module).toSorted(), values);
+  });
+
+  test(`${name} exports exactly these types`, () => {
+    assert.deepEqual(exportedTypes(readFileSync(join(root, source), "utf8")), types);
+  });
+}
+
+test("the build compiles the file that uses the whole API", () => {
+  for (const [name, call] of Object.entries(usage)) assert.equal(typeof call, "function", name);
+  assert.ok(Object.keys(usage).length >= 10);
+});
+
+test("the package has exactly these entry points", () => {
+  const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as {
+    readonly exports: Record<string, string | Record<string, string>>;
+  };
+  assert.deepEqual(Object.keys(manifest.exports), [
+    ".",
+    "./client",
+    "./storage",
+    "./raft",
+    "./server",
+    "./testing",
+    "./worker",
+    "./disk-worker",
+    "./package.json",
+  ]);
+  const files = (target: string | Record<string, string | Record<string, string>>): readonly string[] =>
+    typeof target === "string" ? [target] : Object.values(target).flatMap(files);
+  assert.deepEqual(
+    files(manifest.exports).filter((file) => !existsSync(join(root, file))),
+    [],
+  );
+});
+
+test("every options type is tested with all options undefined", () => {
+  const tested = readFileSync(join(root, "test/integration/undefined-options.integration.test.ts"), "utf8");
+  const types = Object.values(ENTRY_POINTS).flatMap((entry) => entry.types.filter((name) => name.endsWith("Options")));
+  assert.deepEqual(
+    types.filter((name) => !tested.includes(` Undefined<${name}>`)),
+    [],
+  );
+});
+
+test("docs/api.md mentions every exported value and every engine method", () => {
+  const page = readFileSync(join(root, "docs/api.md"), "utf8");
+  const spoken = (name: string): boolean => new RegExp(`\\b${name}\\b`).test(page);
+  const missing = Object.values(ENTRY_POINTS).flatMap(({ values }) => values.filter((value) => !spoken(value)));
+  for (const [file, declaration] of [
+    ["src/client/client.ts", "Primitives"],
+    ["src/client/engine.ts", "Engine"],
+  ] as const) {
+    const text = readFileSync(join(root, file), "utf8");
+    const body = text.slice(text.indexOf(`export interface ${declaration} `));
+    const members = [...body.slice(0, body.indexOf("\n}")).matchAll(/^ {2}(?:readonly )?(\w+)(?:[(:])/gm)].map(
+      (match) => match[1]!,
+    );
+    assert.ok(members.length > 5, declaration);
+    missing.push(...members.filter((member) => !spoken(member)));
+  }
+  assert.deepEqual(missing, []);
+});
+
+test("docs/api.md documents every option of Engine.open", () => {
+  const page = readFileSync(join(root, "docs/api.md"), "utf8");
+  const text = readFileSync(join(root, "src/client/options/engine-options.ts"), "utf8");
+  const options = ["LimitOptions", "EngineOptions"].flatMap((name) => {
+    const body = text.slice(text.indexOf(`export interface ${name} `));
+    return [...body.slice(0, body.indexOf("\n}")).matchAll(/^ {2}readonly (\w+)\??:/gm)].map((match) => match[1]!);
+  });
+  assert.ok(options.includes("dataDir") && options.includes("watchersMax"));
+  const table = page.slice(page.indexOf("| Option | Default |"), page.indexOf("### Bootstrapping a cluster"));
+  assert.deepEqual(
+    options.filter((option) => option !== "limits" && !new RegExp(`^\\| \`(?:limits\\.)?${option}\``, "m").test(table)),
+    [],
+  );
+});

@@ -1,0 +1,142 @@
+/**
+ * Records and checks what lease holders do in a simulation. The checks run when the first member
+ * applies a change:
+ *
+ *   - A lease never expires early. Its TTL counts from the call of the last acknowledged renewal.
+ *   - By the time the members end a lease, its holder no longer relies on it.
+ *   - All keys of a lease are deleted at one revision. A lease is revoked only on request.
+ *
+ * Some plans have only faults with a bounded delay. Then an unrenewed lease must also expire on
+ * time, and a kept-alive lease must not expire. Each key starts with its lease's unique label.
+ */
+import type { Lease } from "../../../src/client/lease.ts";
+import { CheckFailure, type DataChange, type DataModel } from "./history.ts";
+import type { SimProcess } from "../../../src/testing/simulated/sim-process.ts";
+
+export const LEASE_PREFIX = "lease/";
+
+export interface LeaseRecord {
+  readonly label: string;
+  readonly ttlMs: number;
+  readonly isKept: boolean;
+  readonly process: SimProcess;
+  /** When the grant was called and when it returned. */
+  readonly calledAt: number;
+  answeredAt: number | undefined;
+  held: Lease | undefined;
+  /** Call times of successful manual renewals. */
+  readonly renewals: number[];
+  /** Whether a renewal got no response, which leaves the lease's lifetime unknown. */
+  isRenewedPerhaps: boolean;
+  revokeCalledAt: number | undefined;
+  /** When the first put of one of its keys was acknowledged. */
+  attachedAt: number | undefined;
+  isAbandoned: boolean;
+  endedAt: number | undefined;
+}
+
+/** The lease guarantees, beyond safety, that a fault plan leaves intact. */
+export interface LeasePromises {
+  /** How long an unrenewed lease may outlive its TTL. */
+  readonly lateMsMax: number | undefined;
+  /** Whether a kept-alive lease must never expire. */
+  readonly keptLive: boolean;
+}
+
+/** Clocks are rounded to whole milliseconds in two places. */
+const ROUNDING_MS = 3;
+
+export class LeaseHistory {
+  readonly records: LeaseRecord[] = [];
+  readonly #byLabel = new Map<string, LeaseRecord>();
+  readonly #model: DataModel;
+  /** The maximum relative difference between the rates of any two clocks. */
+  readonly #drift: number;
+  readonly #promises: LeasePromises;
+
+  constructor(options: { readonly model: DataModel; readonly clockDrift: number; readonly promises: LeasePromises }) {
+    this.#model = options.model;
+    // Both clocks can be off by `clockDrift`, in opposite directions.
+    this.#drift = 2 * options.clockDrift + options.clockDrift ** 2;
+    this.#promises = options.promises;
+  }
+
+  add(record: LeaseRecord): void {
+    this.records.push(record);
+    this.#byLabel.set(record.label, record);
+  }
+
+  /** Runs when the first member has applied a change. `now` is the virtual time. */
+  onChange(change: DataChange, now: number): void {
+    for (const event of change.events) {
+      if (event.kind !== "delete" || event.cause === "request" || !event.key.startsWith(LEASE_PREFIX)) continue;
+      const record = this.#byLabel.get(labelOf(event.key));
+      if (record === undefined || record.endedAt === now) continue;
+      if (record.endedAt !== undefined) this.#fail(record, `ended twice, at ${record.endedAt} and at ${now}`);
+      record.endedAt = now;
+      this.#onEnd(record, event.cause, change.revision);
+    }
+  }
+
+  #onEnd(record: LeaseRecord, cause: "expiry" | "revocation" | undefined, revision: number): void {
+    const left = this.#model.range(`${record.label}/`, revision);
+    if (left.length > 0) this.#fail(record, `ended at revision ${revision}, but ${left[0]?.key} is still there`);
+    if (cause === "revocation") {
+      if (record.revokeCalledAt === undefined) this.#fail(record, `was revoked at revision ${revision}, and nobody asked for it`);
+    } else {
+      this.#checkNotEarly(record);
+      const isHeld =
+        record.held !== undefined && !record.isAbandoned && record.revokeCalledAt === undefined && record.process.alive;
+      if (this.#promises.keptLive && record.isKept && isHeld)
+        this.#fail(record, `expired at revision ${revision} though it was kept`);
+    }
+    const { held, process } = record;
+    if (held === undefined || !process.alive) return;
+    const remainingMs = held.remainingMs();
+    if (remainingMs > 0)
+      this.#fail(record, `ended at revision ${revision} while its holder relied on it for another ${remainingMs} ms`);
+  }
+
+  #checkNotEarly(record: LeaseRecord): void {
+    const { endedAt, revokeCalledAt, ttlMs, calledAt, answeredAt, renewals } = record;
+    if (endedAt === undefined || revokeCalledAt !== undefined) return;
+    const calls = answeredAt === undefined ? renewals : [calledAt, ...renewals];
+    for (const call of calls) {
+      const earliest = call + ttlMs / (1 + this.#drift) - ROUNDING_MS;
+      if (endedAt < earliest)
+        this.#fail(record, `ended at ${endedAt}, ${earliest - endedAt} ms before its time after the call at ${call}`);
+    }
+  }
+
+  /** Runs at the end of the simulation, when all responses have arrived. */
+  finish(now: number): void {
+    for (const record of this.records) {
+      this.#checkNotEarly(record);
+      this.#checkNotLate(record, now);
+    }
+  }
+
+  #checkNotLate(record: LeaseRecord, now: number): void {
+    const { lateMsMax } = this.#promises;
+    const { answeredAt, attachedAt, isKept, revokeCalledAt, renewals, isRenewedPerhaps, ttlMs } = record;
+    if (lateMsMax === undefined || isKept || isRenewedPerhaps) return;
+    if (answeredAt === undefined || attachedAt === undefined || revokeCalledAt !== undefined) return;
+    const last = Math.max(answeredAt, ...renewals.map((call) => call + lateMsMax));
+    const latest = last + ttlMs * (1 + this.#drift) + lateMsMax;
+    const endedAt = record.endedAt ?? now;
+    if (endedAt > latest)
+      this.#fail(record, `lived until ${endedAt}, ${endedAt - latest} ms beyond its time and what is allowed`);
+  }
+
+  #fail(record: LeaseRecord, finding: string): never {
+    const { held, process, ...told } = record;
+    throw new CheckFailure(
+      "leases",
+      `${record.label} (${held?.id ?? "no id"} on ${process.machine.name}) ${finding}\n  ${JSON.stringify(told)}`,
+    );
+  }
+}
+
+function labelOf(key: string): string {
+  return key.slice(0, key.lastIndexOf("/"));
+}

@@ -1,0 +1,115 @@
+/**
+ * Checks what users were served against the lifetimes of their permissions. Each permission is
+ * granted once and revoked once, so a change that times out and is applied late cannot cause a
+ * wrong verdict.
+ *
+ *   - A call that starts after the revocation was acknowledged is not served. Only eventual reads
+ *     and watches may be, for up to STALE_MS_MAX.
+ *   - No write is applied after the revocation, and nothing written after it is disclosed.
+ *   - A watch has ended by the time its member responds to a call that required a quorum after the
+ *     revocation.
+ *   - No call is denied between the grant and the revocation.
+ */
+import { STALE_MS_MAX } from "../../../src/client/auth/gate.ts";
+import { CheckFailure, type DataModel } from "./history.ts";
+
+/** All keys that users read and write have this prefix. */
+export const RIGHTS_PREFIX = "right/";
+
+/** One user's permission to read and write one key. Times are virtual, and Infinity means never. */
+export interface Right {
+  readonly user: string;
+  readonly key: string;
+  revokeCalledAt: number;
+  /** When the revocation was acknowledged. */
+  revokedAt: number;
+  /** All later revisions were written after the revocation. */
+  lastRevision: number;
+  /** All of these started after the grant was acknowledged. */
+  readonly uses: RightUse[];
+}
+
+/** A call or watch that requires a permission. */
+export interface RightUse {
+  /** "branch" is a transaction that needs the permission only in the branch that it does not take. */
+  readonly kind: "put" | "branch" | "linearizable" | "lease" | "eventual" | "watch";
+  /** The boot of the node that was called. A connect() client chooses the node itself. */
+  readonly node: string | undefined;
+  readonly call: number;
+  /** The call targets another user's key, so it must never be served. */
+  readonly isForeign: boolean;
+  /** The unique value of a write. */
+  readonly value: string | undefined;
+  /**
+   * The member's machine was suspended and its wall clock was set, so neither clock revealed the
+   * elapsed time.
+   */
+  readonly isClockLost: boolean;
+  /** For a watch, whether it was registered. */
+  isServed: boolean;
+  isDenied: boolean;
+  /** The newest revision whose data the user has seen. */
+  seenRevision: number;
+  /** When the call returned, or when the watch or its process ended. */
+  end: number;
+}
+
+export interface RightsPromises {
+  readonly clockDrift: number;
+  /**
+   * Each watch must end within this time of losing its permission. Faults may rule out any such
+   * guarantee.
+   */
+  readonly watchEndsMsMax: number | undefined;
+}
+
+/** Throws CheckFailure with the first offending use. May be called while calls are in flight. */
+export function checkRights(rights: readonly Right[], model: DataModel, promises: RightsPromises): void {
+  const confirmed = rights.flatMap(({ uses }) => uses.filter((use) => use.isServed && !mayBeStale(use)));
+  for (const right of rights) {
+    for (const use of right.uses) {
+      const soFar = { ...use, end: Math.min(use.end, model.now()) };
+      const finding = findLeak(right, use, model, promises) ?? findLateEnd(right, soFar, confirmed, promises);
+      if (finding !== undefined)
+        throw new CheckFailure(
+          "rights",
+          [finding, JSON.stringify({ ...right, uses: undefined }), JSON.stringify(use)].join("\n  "),
+        );
+    }
+  }
+}
+
+function mayBeStale({ kind }: RightUse): boolean {
+  return kind === "eventual" || kind === "watch";
+}
+
+function findLeak(right: Right, use: RightUse, model: DataModel, { clockDrift }: RightsPromises): string | undefined {
+  const written = use.value === undefined ? undefined : model.putAt(use.value);
+  const isServed = use.isServed || written !== undefined;
+  if (use.isForeign) return isServed ? `a right that was never granted is served (${use.kind})` : undefined;
+  if (use.isDenied && use.end < right.revokeCalledAt) return `a right that holds is denied (${use.kind})`;
+  if ((written ?? 0) > right.lastRevision) return `revision ${written} is written with a revoked right (${use.kind})`;
+  if (use.seenRevision > right.lastRevision) return `a user sees what was written behind the revocation (${use.kind})`;
+  const graceMs = !mayBeStale(use) ? 0 : use.isClockLost ? Infinity : STALE_MS_MAX / (1 - clockDrift);
+  const lateMs = use.call - right.revokedAt;
+  return isServed && lateMs > graceMs
+    ? `a right is served ${Math.round(lateMs)} ms after its revocation (${use.kind})`
+    : undefined;
+}
+
+/** `confirmed` lists the served calls that required a quorum. */
+function findLateEnd(
+  right: Right,
+  watch: RightUse,
+  confirmed: readonly RightUse[],
+  promises: RightsPromises,
+): string | undefined {
+  if (watch.kind !== "watch" || !watch.isServed) return undefined;
+  const from = Math.max(right.revokedAt, watch.call);
+  if (watch.end - from > (promises.watchEndsMsMax ?? Infinity))
+    return `a watch outlives its right by more than ${promises.watchEndsMsMax} ms`;
+  const proof = confirmed.find(
+    ({ node, call, end }) => node !== undefined && node === watch.node && call > from && end < watch.end,
+  );
+  return proof && `a watch outlives its right, though its member had heard from a majority at ${proof.end}`;
+}

@@ -1,0 +1,197 @@
+/**
+ * A naive reference implementation of transactions and ranges, to compare the engine against. It
+ * works on plain copies of the model's data and always scans everything. It takes requests as
+ * callers write them, with text keys and values, and produces the expected response and changes.
+ *
+ * It does not model leases, so the simulations' comparisons and puts do not use them.
+ */
+import type { Comparison, Match, Op, RangeOp, Txn } from "../../../src/client/transaction.ts";
+import type { KeyRange } from "../../../src/client/kv.ts";
+import { CheckFailure, type DataEvent, type DataModel, type ReadValue } from "./history.ts";
+
+/** The options of a range, a scan or a transaction's range. */
+export type RangeWish = Omit<RangeOp, "range" | "revision">;
+
+export interface RangeValues {
+  readonly values: readonly ReadValue[];
+  /** Undefined if the response has no count. */
+  readonly count: number | undefined;
+  readonly more: boolean;
+}
+
+/** The result of one operation, with the data's revision after the operation. */
+export type OpAnswer =
+  | { readonly kind: "get"; readonly value: ReadValue | undefined }
+  | { readonly kind: "put"; readonly revision: number; readonly before: ReadValue | undefined }
+  | { readonly kind: "increment"; readonly counter: number }
+  | { readonly kind: "delete"; readonly revision: number; readonly deleted: number; readonly before: readonly ReadValue[] }
+  | { readonly kind: "range"; readonly revision: number; readonly found: RangeValues }
+  | { readonly kind: "txn"; readonly answer: TxnAnswer };
+
+export interface TxnAnswer {
+  readonly succeeded: boolean;
+  readonly revision: number;
+  readonly results: readonly OpAnswer[];
+}
+
+export interface TxnOutcome {
+  readonly answer: TxnAnswer;
+  /** The transaction's changes, in order. If there are none, it creates no revision. */
+  readonly events: readonly DataEvent[];
+}
+
+/** Keys are ASCII here, so string order is byte order. */
+function covers(range: KeyRange, key: string): boolean {
+  if ("prefix" in range) return key.startsWith(range.prefix as string);
+  if ("all" in range) return true;
+  return key >= (range.start as string) && (range.end === undefined || key < (range.end as string));
+}
+
+function inside(range: KeyRange, data: ReadonlyMap<string, ReadValue>): ReadValue[] {
+  return [...data.values()].filter(({ key }) => covers(range, key)).sort((one, other) => (one.key < other.key ? -1 : 1));
+}
+
+/** Returns the expected result of a range over this data. */
+export function rangeOf(data: ReadonlyMap<string, ReadValue>, range: KeyRange, wish: RangeWish): RangeValues {
+  const all = inside(range, data);
+  const matching = all.filter(
+    ({ modRevision, createRevision }) =>
+      modRevision >= (wish.minModRevision ?? 0) &&
+      modRevision <= (wish.maxModRevision ?? Number.POSITIVE_INFINITY) &&
+      createRevision >= (wish.minCreateRevision ?? 0) &&
+      createRevision <= (wish.maxCreateRevision ?? Number.POSITIVE_INFINITY),
+  );
+  const sortBy = wish.sortBy ?? "key";
+  const sign = wish.order === "descending" ? -1 : 1;
+  // The sort is stable, so ties stay in ascending key order regardless of direction.
+  matching.sort((one, other) => {
+    const left = one[sortBy]!;
+    const right = other[sortBy]!;
+    return left === right ? 0 : sign * (left < right ? -1 : 1);
+  });
+  const kept = wish.limit === undefined || wish.limit === 0 ? matching : matching.slice(0, wish.limit);
+  return {
+    values: kept.map((kv) => (wish.keysOnly === true ? { ...kv, value: "" } : kv)),
+    count: all.length,
+    more: kept.length < matching.length,
+  };
+}
+
+/** Returns the keys with the prefix that exist at a revision, indexed by key. */
+export function dataAt(model: DataModel, prefix: string, revision: number): Map<string, ReadValue> {
+  return new Map(model.range(prefix, revision).map((kv) => [kv.key, kv]));
+}
+
+/** Runs a transaction on the data at `revision`. All of its keys must have the prefix. */
+export function runTxn(model: DataModel, prefix: string, revision: number, txn: Txn): TxnOutcome {
+  return new Run(model, prefix, revision).run(txn);
+}
+
+/** Returns whether the response reports any change. */
+export function hasChanged(answer: TxnAnswer): boolean {
+  return answer.results.some(
+    (result) =>
+      result.kind === "put" ||
+      result.kind === "increment" ||
+      (result.kind === "delete" && result.deleted > 0) ||
+      (result.kind === "txn" && hasChanged(result.answer)),
+  );
+}
+
+class Run {
+  readonly #model: DataModel;
+  readonly #prefix: string;
+  readonly #revision: number;
+  /** The data before the transaction. All comparisons use it, even those in nested transactions. */
+  readonly #before: ReadonlyMap<string, ReadValue>;
+  readonly #data: Map<string, ReadValue>;
+  readonly #events: DataEvent[] = [];
+
+  constructor(model: DataModel, prefix: string, revision: number) {
+    this.#model = model;
+    this.#prefix = prefix;
+    this.#revision = revision;
+    this.#before = dataAt(model, prefix, revision);
+    this.#data = new Map(this.#before);
+  }
+
+  run(txn: Txn): TxnOutcome {
+    return { answer: this.#txn(txn), events: this.#events };
+  }
+
+  get #now(): number {
+    return this.#revision + (this.#events.length > 0 ? 1 : 0);
+  }
+
+  #txn(txn: Txn): TxnAnswer {
+    const succeeded = (txn.compare ?? []).every((compare) => this.#holds(compare));
+    const results = ((succeeded ? txn.success : txn.failure) ?? []).map((op) => this.#op(op));
+    return { succeeded, revision: this.#now, results };
+  }
+
+  #holds(compare: Comparison): boolean {
+    const { exists, version, createRevision, modRevision, value } = compare;
+    const found = "key" in compare ? this.#found(compare.key as string) : inside(compare.range, this.#before);
+    if (exists !== undefined && exists !== found.length > 0) return false;
+    const missing = { key: "", value: undefined, version: 0, createRevision: 0, modRevision: 0 };
+    return (found.length === 0 ? [missing] : found).every(
+      (kv) =>
+        matches(version, kv.version) &&
+        matches(createRevision, kv.createRevision) &&
+        matches(modRevision, kv.modRevision) &&
+        (value === undefined || (kv.value !== undefined && matches(value as Match<string>, kv.value))),
+    );
+  }
+
+  #found(key: string): readonly ReadValue[] {
+    const kv = this.#before.get(key);
+    return kv === undefined ? [] : [kv];
+  }
+
+  #op(op: Op): OpAnswer {
+    if ("get" in op) return { kind: "get", value: this.#data.get(op.get as string) };
+    if ("txn" in op) return { kind: "txn", answer: this.#txn(op.txn) };
+    if ("range" in op) {
+      const data = op.revision === undefined ? this.#data : dataAt(this.#model, this.#prefix, op.revision);
+      return { kind: "range", found: rangeOf(data, op.range, op), revision: this.#now };
+    }
+    if ("delete" in op) {
+      const target = op.delete;
+      const gone = inside(typeof target === "string" ? { start: target, end: `${target}\0` } : (target as KeyRange), this.#data);
+      for (const { key } of gone) this.#delete(key);
+      return { kind: "delete", deleted: gone.length, before: op.prevKv === true ? gone : [], revision: this.#now };
+    }
+    if ("increment" in op) {
+      const counter = Number(this.#data.get(op.increment as string)?.value ?? 0) + (op.by ?? 1);
+      this.#put(op.increment as string, String(counter));
+      return { kind: "increment", counter };
+    }
+    const key = op.put as string;
+    const before = this.#data.get(key);
+    const value = "value" in op ? (op.value as string) : before?.value;
+    if (value === undefined)
+      throw new CheckFailure("transactions", `a put kept the value of ${key} as of ${this.#revision}, where there was none`);
+    this.#put(key, value);
+    return { kind: "put", before: op.prevKv === true ? before : undefined, revision: this.#now };
+  }
+
+  #put(key: string, value: string): void {
+    const before = this.#data.get(key);
+    const modRevision = this.#revision + 1;
+    const createRevision = before?.createRevision ?? modRevision;
+    this.#data.set(key, { key, value, modRevision, createRevision, version: (before?.version ?? 0) + 1 });
+    this.#events.push({ kind: "put", key, value, cause: undefined });
+  }
+
+  #delete(key: string): void {
+    this.#data.delete(key);
+    this.#events.push({ kind: "delete", key, value: "", cause: "request" });
+  }
+}
+
+function matches<T extends number | string>(match: Match<T> | undefined, value: T): boolean {
+  if (match === undefined) return true;
+  if (typeof match !== "object") return value === match;
+  if ("not" in match) return value !== match.not;
+  return "lessThan" in match ? value < match.lessThan : value > match.greaterThan;
+}

@@ -1,0 +1,188 @@
+/** Tests detecting and repairing a diverged member, in virtual time. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Engine } from "../../src/client/engine.ts";
+import { internalsOf } from "../../src/client/opening/engine-internals.ts";
+import type { Table } from "../../src/core/kv/table/table.ts";
+import { DATA_CHECKS } from "./profiles.ts";
+import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import { buildSimulator } from "./mutants/canary-bundle.ts";
+
+const CHECK_MS = 5_000;
+const CORRUPT = { code: "UNAVAILABLE", details: { reason: "corrupt" } };
+
+class Checked {
+  // The observer is off because it would report the divergence before the members do.
+  readonly cluster: SimCluster = new SimCluster({
+    seed: 1,
+    nodes: 3,
+    engine: { timeoutMs: 20_000 },
+    node: { dataCheckMs: CHECK_MS },
+  });
+
+  /** Starts all members and writes some data. */
+  async begin(): Promise<void> {
+    const { nodes } = this.cluster;
+    for (const node of nodes) this.cluster.start(node);
+    await this.until(() => nodes.every(({ engine }) => engine?.state.kind === "ready"));
+    for (let at = 0; at < 50; at++) await this.on(nodes[at % 3]!, (engine) => engine.put(`k/${at}`, "a value"));
+  }
+
+  async until(holds: () => boolean): Promise<void> {
+    const { scheduler } = this.cluster;
+    const deadline = scheduler.now + 60_000;
+    while (!holds()) {
+      assert.ok(
+        scheduler.now < deadline,
+        `within a minute: ${this.cluster.nodes.map(({ engine }) => engine?.state.kind).join(" ")}`,
+      );
+      await scheduler.advance(20);
+    }
+  }
+
+  /** Makes a call on a member while advancing time. */
+  async on<T>(node: SimNode, call: (engine: Engine) => Promise<T>): Promise<T> {
+    let outcome: { readonly value: T } | { readonly error: unknown } | undefined;
+    node.process!.deliver(() => {
+      call(node.engine!).then(
+        (value) => (outcome = { value }),
+        (error: unknown) => (outcome = { error }),
+      );
+    });
+    await this.until(() => outcome !== undefined);
+    if ("error" in outcome!) throw outcome.error;
+    return outcome!.value;
+  }
+
+  get leader(): SimNode {
+    return this.cluster.nodes.find(({ engine }) => engine?.isLeader() === true)!;
+  }
+
+  get follower(): SimNode {
+    return this.cluster.nodes.find((node) => node !== this.leader)!;
+  }
+
+  /** Flips one bit of one value in a member's memory. */
+  damage(node: SimNode): void {
+    const table: Table = this.cluster.inside(node)!.machine!.table;
+    table.value(table.find(new TextEncoder().encode("k/7")))[0]! ^= 4;
+  }
+
+  text(node: SimNode, consistency: "linearizable" | "lease" | "eventual"): Promise<string | undefined> {
+    return this.on(node, async (engine) => (await engine.get("k/7", { consistency }))?.text());
+  }
+}
+
+test("a diverged member is detected, serves none of its data, and is repaired on request", async () => {
+  const checked = new Checked();
+  await checked.begin();
+  const { cluster, leader, follower } = checked;
+  await cluster.scheduler.advance(3 * CHECK_MS);
+  assert.ok(
+    cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"),
+    "equal data raise no alarm",
+  );
+  checked.damage(follower);
+  assert.notEqual(await checked.text(follower, "linearizable"), "a value");
+  await checked.until(() => follower.engine?.state.kind === "corrupt");
+  for (const consistency of ["linearizable", "lease", "eventual"] as const)
+    await assert.rejects(checked.text(follower, consistency), CORRUPT);
+  await assert.rejects(
+    checked.on(follower, (engine) => engine.compareAndSwap("k/7", "a value", "b")),
+    CORRUPT,
+  );
+  assert.deepEqual((await checked.on(follower, (engine) => engine.maintenance.status())).alarms, ["CORRUPT"]);
+  assert.equal(follower.engine!.health().ready, false);
+  const known = (): readonly string[] => internalsOf(leader.engine!)!.status.node.corruptMembers;
+  assert.deepEqual(known(), [follower.engine!.memberId], "the others know it too");
+  await checked.on(leader, (engine) => engine.put("k/8", "later"));
+
+  // A restart does not fix it.
+  cluster.crash(follower);
+  cluster.start(follower);
+  await checked.until(() => follower.engine?.state.kind === "corrupt");
+  await assert.rejects(checked.text(follower, "eventual"), CORRUPT);
+
+  const other = cluster.nodes.find((node) => node !== leader && node !== follower)!;
+  await checked.on(other, (engine) => engine.cluster.repair(follower.engine!.memberId));
+  await checked.until(() => follower.engine?.state.kind === "ready");
+  assert.equal(await checked.text(follower, "eventual"), "a value");
+  assert.deepEqual(known(), []);
+  await cluster.scheduler.advance(3 * CHECK_MS);
+  assert.equal(follower.engine?.state.kind, "ready");
+  assert.deepEqual((await checked.on(follower, (engine) => engine.maintenance.status())).alarms, []);
+  await checked.on(other, (engine) => engine.cluster.repair(follower.engine!.memberId));
+});
+
+test("a diverged leader transfers leadership and is repaired while others write", async () => {
+  const checked = new Checked();
+  await checked.begin();
+  const { cluster, leader: damaged } = checked;
+  checked.damage(damaged);
+  await checked.until(
+    () => damaged.engine?.state.kind === "corrupt" && checked.leader !== undefined && checked.leader !== damaged,
+  );
+  const { leader } = checked;
+  let written = 0;
+  let isOver = false;
+  leader.process!.deliver(() => {
+    void (async () => {
+      while (!isOver) await leader.engine!.put(`later/${written++ % 20}`, "x".repeat(1_000));
+    })();
+  });
+  await checked.on(damaged, (engine) => engine.cluster.repair(engine.memberId));
+  const during = written;
+  assert.ok(during > 0);
+  isOver = true;
+  await checked.until(() => damaged.engine?.state.kind === "ready");
+  assert.equal(await checked.text(damaged, "linearizable"), "a value");
+  await cluster.scheduler.advance(3 * CHECK_MS);
+  const hashes = new Set<number>();
+  for (const node of cluster.nodes) hashes.add((await checked.on(node, (engine) => engine.maintenance.hash())).hash);
+  assert.equal(hashes.size, 1);
+});
+
+test("a watch on a diverged member waits, and continues once the member is repaired", async () => {
+  const checked = new Checked();
+  await checked.begin();
+  const { follower, leader } = checked;
+  const told: string[] = [];
+  follower.process!.deliver(() => {
+    void (async () => {
+      for await (const batch of follower.engine!.watch("k/7"))
+        if (batch.kind === "events")
+          for (const event of batch.events) told.push(event.kind === "put" ? event.kv.text() : event.kind);
+    })();
+  });
+  checked.damage(follower);
+  await checked.until(() => follower.engine?.state.kind === "corrupt");
+  await checked.on(leader, (engine) => engine.put("k/7", "one"));
+  await checked.cluster.scheduler.advance(1_000);
+  assert.deepEqual(told, []);
+  await checked.on(leader, (engine) => engine.cluster.repair(follower.engine!.memberId));
+  await checked.on(leader, (engine) => engine.put("k/7", "two"));
+  await checked.until(() => told.length === 2);
+  assert.deepEqual(told, ["one", "two"]);
+});
+
+test("members that are repeatedly repaired while others fail lose nothing and uphold every invariant", async () => {
+  // Their data is actually correct, so the observer can keep comparing it.
+  const { simulate, close } = await buildSimulator([
+    {
+      file: "node/members/data-check.ts",
+      find: "this.#options.onJudged(own === right);",
+      replace: `if (this.#round.round > 20) this.#options.onJudged(true);
+      else if (this.#round.round % 4 === 0 && raft.configuration.members[(this.#round.round / 4) % 3]?.id === raft.id) {
+        this.#options.onJudged(false);
+        this.repair(raft);
+      }`,
+    },
+    { file: "test/simulation/simulation.ts", find: 'if (state?.kind === "corrupt") throw', replace: "if (Date.now() === 0) throw" },
+  ]);
+  try {
+    // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
+    for (let seed = 1; seed <= 5; seed++) await simulate({ seed, profile: DATA_CHECKS });
+  } finally {
+    await close();
+  }
+});

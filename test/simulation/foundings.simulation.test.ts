@@ -1,0 +1,257 @@
+/**
+ * Tests bootstrapping while members lose power, disks and connections. Exactly one bootstrap takes
+ * effect: members that still have their disks serve, and a member that lost its part of the
+ * bootstrap is rejected.
+ */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { ObservedCluster } from "./observed-cluster.ts";
+import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import { buildSimulator, type Edit } from "./mutants/canary-bundle.ts";
+import { simulate, type FoundingSimulationOptions, type SimulateFounding } from "./founding-simulation.ts";
+
+const SEEDS = 30;
+
+test("a cluster is bootstrapped only once, from the surviving disks, even if others are lost meanwhile", async (context) => {
+  const sum = { wipes: 0, foundingsLost: 0, refused: 0, again: 0 };
+  for (let seed = 1; seed <= SEEDS; seed++) {
+    // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
+    const { wipes, foundingsLost, refused, rounds } = await simulate({ seed });
+    sum.wipes += wipes;
+    sum.foundingsLost += foundingsLost;
+    sum.refused += refused;
+    if (rounds > 1) sum.again++;
+  }
+  context.diagnostic(JSON.stringify(sum));
+  assert.ok(sum.wipes > SEEDS && sum.foundingsLost > 0 && sum.refused > 0 && sum.again > 0);
+});
+
+test("a coordinator that loses power after starting its log bootstraps again with another member's new disk", async () => {
+  let again = 0;
+  for (let seed = 1; seed <= 10; seed++) {
+    // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
+    const { refused, rounds } = await simulate({ seed, isFounderCut: true });
+    // The coordinator's disk may already have recorded its log as final. In that case there was
+    // only one round, and the member with the new disk is rejected.
+    assert.equal(refused, rounds === 1 ? 1 : 0);
+    if (rounds > 1) again++;
+  }
+  assert.ok(again > 0);
+});
+
+test("a member that returns with a different disk while the coordinator starts its log is rejected and reports it", async () => {
+  const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+  const [founder, wiped, other] = cluster.nodes as [SimNode, SimNode, SimNode];
+  founder.disk.hangAt("found");
+  for (const node of cluster.nodes) cluster.start(node);
+  await cluster.scheduler.advance(1_000);
+  assert.ok(founder.disk.isHung, "all have accepted");
+  cluster.crash(wiped);
+  cluster.wipe(wiped);
+  cluster.start(wiped);
+  // The member is connected to both others, which have no record yet that would make them reject
+  // it.
+  await cluster.scheduler.advance(1_000);
+  assert.deepEqual([wiped.engine?.state.kind], ["starting"]);
+  founder.disk.release();
+  await cluster.scheduler.advance(3_000);
+  assert.deepEqual(
+    [founder, other].map(({ engine }) => engine?.state.kind),
+    ["ready", "ready"],
+  );
+  const state = wiped.engine?.state;
+  assert.ok(state?.kind === "failed" && state.error.code === "INCOMPATIBLE");
+});
+
+test("a list bootstraps no cluster alongside an old cluster's disk, but with all disks empty it bootstraps one that rejects the old disk", async () => {
+  for (let seed = 1; seed <= 8; seed++) {
+    // The runtime checks assume a single cluster.
+    const cluster = new SimCluster({ seed, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+    const { nodes, scheduler } = cluster;
+    const random = cluster.random.split("old disk");
+    const stateOf = ({ engine }: SimNode): string | undefined => engine?.state.kind;
+    /** Runs the members with occasional power failures. */
+    const run = async (): Promise<void> => {
+      for (let time = 0; time < 10; time++) {
+        const node = random.pick(nodes);
+        cluster.crash(node);
+        scheduler.after(random.below(100), () => cluster.start(node));
+        // oxlint-disable-next-line no-await-in-loop -- one fault after the other
+        await scheduler.advance(random.below(600));
+      }
+      await scheduler.advance(10_000);
+    };
+    const idsOf = (): readonly string[] => nodes.map((node) => cluster.identity(node)!.clusterId);
+    const wipe = (node: SimNode): void => {
+      cluster.crash(node);
+      cluster.wipe(node);
+    };
+    for (const node of nodes) cluster.start(node);
+    // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
+    await run();
+    assert.deepEqual(nodes.map(stateOf), ["ready", "ready", "ready"]);
+    const [first] = idsOf();
+    const kept = random.pick(nodes);
+    const others = nodes.filter((node) => node !== kept);
+    const old = kept.disk.fileSystem.durableCopy();
+    for (const node of others) wipe(node);
+    // The remaining member learns that it has no leader.
+    // oxlint-disable-next-line no-await-in-loop -- the same
+    await scheduler.advance(1_000);
+    for (const node of others) cluster.start(node);
+    // oxlint-disable-next-line no-await-in-loop -- the same
+    await run();
+    assert.deepEqual([stateOf(kept), ...others.map(stateOf)], ["noQuorum", "starting", "starting"]);
+    wipe(kept);
+    cluster.start(kept);
+    // oxlint-disable-next-line no-await-in-loop -- the same
+    await run();
+    assert.deepEqual(nodes.map(stateOf), ["ready", "ready", "ready"]);
+    const ids = new Set(idsOf());
+    assert.ok(ids.size === 1 && !ids.has(first!), "it is a new cluster");
+    cluster.crash(kept);
+    kept.disk.fileSystem.restore(old);
+    cluster.start(kept);
+    // oxlint-disable-next-line no-await-in-loop -- the same
+    await run();
+    assert.deepEqual([stateOf(kept), ...others.map(stateOf)], ["noQuorum", "ready", "ready"]);
+    assert.equal(cluster.identity(kept)!.clusterId, first);
+  }
+});
+
+test("if all disks are lost in turn, the members bootstrap a new cluster even though some had started joining the old one", async () => {
+  for (let seed = 1; seed <= 5; seed++) {
+    const engine = { electionTimeoutMs: 300, heartbeatMs: 30, ifWiped: "replace" } as const;
+    const cluster = new SimCluster({ seed, nodes: 3, engine });
+    const { nodes, scheduler } = cluster;
+    for (const node of nodes) cluster.start(node);
+    // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
+    await scheduler.advance(3_000);
+    const before = cluster.identity(nodes[0]!)!.clusterId;
+    const [first, ...others] = seed % 2 === 0 ? nodes : nodes.toReversed();
+    cluster.crash(first!);
+    cluster.wipe(first!);
+    cluster.start(first!);
+    // The first has learned that its disk was lost, but is not a member yet.
+    // oxlint-disable-next-line no-await-in-loop -- the same
+    await scheduler.advance(5);
+    for (const node of others) cluster.crash(node);
+    for (const node of others) cluster.wipe(node);
+    // oxlint-disable-next-line no-await-in-loop -- the same
+    await scheduler.advance(seed * 500);
+    for (const node of others) cluster.start(node);
+    // oxlint-disable-next-line no-await-in-loop -- the same
+    await scheduler.advance(20_000);
+    for (const node of nodes) {
+      assert.equal(node.engine?.state.kind, "ready", `seed ${seed}: ${node.name}`);
+      assert.notEqual(cluster.identity(node)!.clusterId, before);
+    }
+  }
+});
+
+const REFUSAL = "the cluster knows you with another data directory";
+
+test("a member waiting for its cluster does not fail if impostors respond for one member and then another", async () => {
+  const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+  const [first, second, waiting] = cluster.nodes as [SimNode, SimNode, SimNode];
+  cluster.start(waiting);
+  for (const absent of [first, second, first]) {
+    cluster.setStranger(absent, REFUSAL);
+    await cluster.scheduler.advance(6_000);
+    cluster.setStranger(absent, undefined);
+    // Longer than a rejection stays valid.
+    await cluster.scheduler.advance(7_000);
+    assert.equal(waiting.engine?.state.kind, "starting");
+  }
+  cluster.start(first);
+  cluster.start(second);
+  await cluster.scheduler.advance(10_000);
+  for (const { engine } of cluster.nodes) assert.equal(engine?.state.kind, "ready");
+});
+
+test("a member with a log does not fail even if impostors respond for all other members", async () => {
+  const cluster = new ObservedCluster({ seed: 1, nodes: 3, engine: { electionTimeoutMs: 300, heartbeatMs: 30 } });
+  const [first, second, left] = cluster.nodes as [SimNode, SimNode, SimNode];
+  for (const node of cluster.nodes) cluster.start(node);
+  await cluster.scheduler.advance(3_000);
+  for (const lost of [first, second]) {
+    cluster.kill(lost);
+    cluster.setStranger(lost, REFUSAL);
+  }
+  await cluster.scheduler.advance(20_000);
+  assert.equal(left.engine?.state.kind, "noQuorum");
+  for (const lost of [first, second]) {
+    cluster.setStranger(lost, undefined);
+    cluster.start(lost);
+  }
+  await cluster.scheduler.advance(3_000);
+  for (const { engine } of cluster.nodes) assert.equal(engine?.state.kind, "ready");
+});
+
+test("a seed is deterministic", async () => {
+  assert.deepEqual(await simulate({ seed: 14 }), await simulate({ seed: 14 }));
+});
+
+const CANARIES: readonly {
+  readonly name: string;
+  readonly edits: readonly Edit[];
+  readonly options: Partial<FoundingSimulationOptions>;
+  readonly seedsMax: number;
+}[] = [
+  {
+    name: "a member keeps a log that it started before a crash, despite a later bootstrap",
+    edits: [
+      {
+        file: "node/members/recovery.ts",
+        find: "if (log !== undefined && isSameFounding(log.base, base)) return log;",
+        replace: "if (log !== undefined && log.base.configuration.members.length > 0) return log;",
+      },
+    ],
+    options: { isFounderCut: true },
+    seedsMax: 2,
+  },
+  {
+    name: "the coordinator does not wait for the last disk",
+    edits: [
+      {
+        file: "node/members/founding.ts",
+        find: "said.every(({ holds }) => holds === clusterId)",
+        replace: "said.filter(({ holds }) => holds !== clusterId).length < 2",
+      },
+    ],
+    options: {},
+    seedsMax: 5,
+  },
+  {
+    name: "a coordinator with a new disk reuses the ID that an earlier one generated",
+    edits: [
+      {
+        file: "node/members/founding.ts",
+        find: "clusterId: randomId(this.#options.random),",
+        replace: "clusterId: said.find(({ holds }) => holds !== undefined)?.holds ?? randomId(this.#options.random),",
+      },
+    ],
+    options: {},
+    seedsMax: 5,
+  },
+];
+
+for (const { name, edits, options, seedsMax } of CANARIES) {
+  test(`the bootstrap simulation detects the mutant: ${name}`, async (context) => {
+    const { simulate: spoiled, close } = await buildSimulator<SimulateFounding>(edits, "test/simulation/founding-simulation.ts");
+    try {
+      for (let seed = 1; seed <= seedsMax; seed++) {
+        try {
+          // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
+          await spoiled({ seed, ...options });
+        } catch (error) {
+          context.diagnostic(`seed ${seed}: ${String(error).split("\n", 1)[0]}`);
+          return;
+        }
+      }
+      assert.fail(`not found in ${seedsMax} seeds`);
+    } finally {
+      await close();
+    }
+  });
+}

@@ -1,0 +1,53 @@
+/**
+ * Tests a follower that needs a snapshot but has no space for it. The leader must retry
+ * occasionally rather than on every heartbeat, and the follower must get the snapshot once it has
+ * space.
+ */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+
+test("snapshot offers to a follower with a full disk back off, and it accepts one once there is space", async () => {
+  const cluster = new ObservedCluster({
+    seed: 7,
+    nodes: 3,
+    segmentBytes: 4 << 10,
+    engine: { electionTimeoutMs: 300, heartbeatMs: 30 },
+    node: { snapshotLogBytesMin: 4 << 10, historyRevisionsMax: 60, historyRevisionsMin: 10 },
+  });
+  const { scheduler, network, nodes } = cluster;
+  const until = async (what: string, holds: () => boolean): Promise<void> => {
+    const deadline = scheduler.now + 60_000;
+    // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+    while (!holds()) await scheduler.advance(20).then(() => assert.ok(scheduler.now < deadline, what));
+  };
+  const leader = (): SimNode => nodes.find(({ engine }) => engine?.isLeader() === true)!;
+  for (const node of nodes) cluster.start(node);
+  await until("all are ready", () => nodes.every(({ engine }) => engine?.state.kind === "ready"));
+  const behind = nodes.find((node) => node !== leader())!;
+  const names = nodes.map(({ name }) => name);
+  network.partition(names, [names.filter((name) => name !== behind.name), [behind.name]]);
+  const isCutOff = (): boolean => cluster.inside(leader())!.raft!.firstIndex > cluster.inside(behind)!.raft!.lastIndex + 1;
+  for (let round = 0; !isCutOff(); round++) {
+    const { process, engine } = leader();
+    process!.deliver(() => {
+      for (let i = 0; i < 10; i++) engine!.put(`k${i}`, `${round} ${"x".repeat(200)}`).catch(() => {});
+    });
+    // oxlint-disable-next-line no-await-in-loop -- one after the other
+    await scheduler.advance(50);
+  }
+  behind.disk.fileSystem.limit(0);
+  network.heal();
+  await scheduler.advance(10_000);
+  let frames = 0;
+  const { observe } = network;
+  network.observe = (from, to, lane, frame) => {
+    if (lane === "snapshot" && to === behind.memberId) frames++;
+    observe?.(from, to, lane, frame);
+  };
+  await scheduler.advance(20_000);
+  assert.ok(frames < 60, `${frames} frames in 20 seconds, and 600 heartbeats`);
+  behind.disk.fileSystem.clearFaults();
+  await until("it has all", () => behind.engine!.state.kind === "ready" && !isCutOff());
+});

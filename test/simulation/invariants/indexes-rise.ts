@@ -1,0 +1,46 @@
+/**
+ * A running member's commit index and term never decrease. Once the member has promised something
+ * in a term, its term does not decrease across restarts either.
+ */
+import type { Message } from "../../../src/core/raft/message.ts";
+import type { Recovered } from "../../../src/storage/storage.ts";
+import { CheckFailure } from "../checkers/history.ts";
+import type { Invariant, MemberView, RaftView } from "./invariant.ts";
+
+export class IndexesRise implements Invariant {
+  /** The highest term in which each member has promised something, by name. */
+  readonly #toldTerms = new Map<string, number>();
+
+  onSend(member: MemberView, message: Message): void {
+    const isPromise =
+      (message.kind === "RequestVoteReply" && message.granted && !message.preVote) ||
+      (message.kind === "AppendEntriesReply" && message.success);
+    if (isPromise && message.term > (this.#toldTerms.get(member.name) ?? 0)) this.#toldTerms.set(member.name, message.term);
+  }
+
+  onRecovered(member: MemberView, recovered: Recovered): void {
+    if (recovered.log === undefined) {
+      // A new directory: the old one was wiped, so this is a different member.
+      this.#toldTerms.delete(member.name);
+      return;
+    }
+    const told = this.#toldTerms.get(member.name) ?? 0;
+    if (recovered.log.vote.term < told)
+      throw new CheckFailure(
+        "term monotonic",
+        `${member.name} comes back in term ${recovered.log.vote.term} after it promised in ${told}`,
+      );
+  }
+
+  onRole(member: MemberView, raft: RaftView, before: { readonly term: number } | undefined): void {
+    if (before !== undefined && raft.term < before.term)
+      throw new CheckFailure("term monotonic", `${member.name} goes from term ${before.term} to ${raft.term}`);
+  }
+
+  onCommit(member: MemberView, raft: RaftView, before: number): void {
+    if (raft.commitIndex < before)
+      throw new CheckFailure("commit index monotonic", `${member.name} goes from ${before} to ${raft.commitIndex}`);
+    if (raft.commitIndex > raft.lastIndex)
+      throw new CheckFailure("commit index monotonic", `${member.name} commits ${raft.commitIndex} of ${raft.lastIndex}`);
+  }
+}

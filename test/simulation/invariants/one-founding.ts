@@ -1,0 +1,104 @@
+/**
+ * Checks that a cluster is bootstrapped only once:
+ *
+ *   - A member becomes active, and may vote, only through a bootstrap that was on the disk of every
+ *     member that it lists.
+ *   - Each bootstrap has a unique ID.
+ *   - All active members have the same bootstrap.
+ *   - A node has joined only if the configuration that includes it is committed.
+ *   - An inactive member sends no Raft messages.
+ */
+import type { Configuration } from "../../../src/core/raft/configuration.ts";
+import type { Message } from "../../../src/core/raft/message.ts";
+import type { Identity } from "../../../src/node/context/node-context.ts";
+import { CheckFailure } from "../checkers/history.ts";
+import type { Invariant, MemberView, RaftView } from "./invariant.ts";
+
+export class OneFounding implements Invariant {
+  /** For each bootstrap, the members whose disks have held it. */
+  readonly #holders = new Map<string, Set<string>>();
+  /** The bootstrap through which each member is active. */
+  readonly #active = new Map<string, string>();
+  /** What each initial member's log starts with. */
+  readonly #begins = new Map<string, { readonly index: number; readonly disks: string }>();
+  /** The highest index that any member knows to be committed. */
+  #commitIndex = 0;
+  /** The bootstrap under which leaders were elected. */
+  #led: string | undefined;
+
+  /** The disks listed in each cluster's bootstrap. */
+  readonly #disks = new Map<string, string>();
+
+  onIdentity(member: MemberView, { clusterId, founding, phase, joinedIndex }: Identity): void {
+    if (founding === undefined) return;
+    if (joinedIndex !== undefined) {
+      // A member that joined participates under the bootstrap of the members that admitted it.
+      const [theirs] = this.#active.values();
+      if (theirs === undefined) throw new CheckFailure("one founding", `${member.name} has joined, and nobody is active`);
+      if (joinedIndex > this.#commitIndex)
+        throw new CheckFailure(
+          "one founding",
+          `${member.name} has joined by entry ${joinedIndex}, committed is ${this.#commitIndex}`,
+        );
+      if (!theirs.startsWith(clusterId))
+        throw new CheckFailure("one founding", `${member.name} has joined ${clusterId}, others are of ${theirs}`);
+      this.#active.set(member.id, theirs);
+      return;
+    }
+    const { members } = founding.configuration;
+    const disks = disksOf(founding.configuration);
+    const named = this.#disks.get(clusterId) ?? disks;
+    if (named !== disks) throw new CheckFailure("one founding", `the id ${clusterId} was given to ${named}, and to ${disks}`);
+    this.#disks.set(clusterId, disks);
+    const name = `${clusterId} of ${disks}`;
+    const holders = this.#holders.get(name) ?? new Set<string>();
+    this.#holders.set(name, holders);
+    holders.add(member.id);
+    if (phase !== "active" || this.#active.get(member.id) === name) return;
+    const missing = members.filter(({ id }) => !holders.has(id));
+    if (missing.length > 0)
+      throw new CheckFailure(
+        "one founding",
+        `${member.name} is active, and the founding was never on the disk of ${missing[0]?.name}`,
+      );
+    for (const [other, theirs] of this.#active) {
+      if (other !== member.id && theirs !== name)
+        throw new CheckFailure("one founding", `${member.name} is active by ${name}, and ${other} by ${theirs}`);
+    }
+    this.#active.set(member.id, name);
+    this.#begins.set(member.id, { index: founding.lastIncludedIndex, disks });
+  }
+
+  onCommit(_member: MemberView, { commitIndex }: RaftView): void {
+    this.#commitIndex = Math.max(this.#commitIndex, commitIndex);
+  }
+
+  onWiped(member: MemberView): void {
+    this.#active.delete(member.id);
+  }
+
+  onSend(member: MemberView, message: Message): void {
+    if (!this.#active.has(member.id))
+      throw new CheckFailure("one founding", `${member.name} says ${message.kind} and is not active`);
+  }
+
+  onRole(member: MemberView, raft: RaftView): void {
+    const founding = this.#active.get(member.id);
+    if (founding === undefined) throw new CheckFailure("one founding", `${member.name} takes part and is not active`);
+    const begins = this.#begins.get(member.id);
+    const disks = disksOf(raft.configuration);
+    if (begins?.index === raft.lastIndex && begins.disks !== disks)
+      throw new CheckFailure(
+        "one founding",
+        `the log of ${member.name} begins with ${disks}, and its founding with ${begins.disks}`,
+      );
+    if (raft.role !== "leader") return;
+    this.#led ??= founding;
+    if (this.#led !== founding)
+      throw new CheckFailure("one founding", `term ${raft.term} is led under ${founding}, others under ${this.#led}`);
+  }
+}
+
+function disksOf({ members }: Configuration): string {
+  return members.map(({ id, incarnation }) => `${id}:${incarnation}`).join(" ");
+}

@@ -1,0 +1,79 @@
+/** Tests how much log a member retains, and that it takes no needless snapshots. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+
+const LIMIT_BYTES = 32 << 10;
+const SEGMENT_BYTES = 8 << 10;
+const VALUE = "v".repeat(2_000);
+
+class Scene {
+  readonly cluster: SimCluster;
+  leader!: SimNode;
+  follower!: SimNode;
+
+  constructor(store: "segments" | "memory") {
+    this.cluster = new ObservedCluster({
+      seed: 7,
+      nodes: 3,
+      segmentBytes: SEGMENT_BYTES,
+      engine: { electionTimeoutMs: 300, heartbeatMs: 30 },
+      node: { store, snapshotLogBytesMin: LIMIT_BYTES, historyRevisionsMax: 20, historyRevisionsMin: 5 },
+    });
+  }
+
+  async start(): Promise<this> {
+    const { cluster } = this;
+    for (const node of cluster.nodes) cluster.start(node);
+    await cluster.scheduler.advance(3_000);
+    this.leader = cluster.nodes.find(({ engine }) => engine!.isLeader())!;
+    this.follower = cluster.nodes.find((node) => node !== this.leader)!;
+    return this;
+  }
+
+  /** Writes entries sequentially. Returns the peak number of entries in the leader's log. */
+  async write(entries: number): Promise<number> {
+    const { cluster, leader } = this;
+    let most = 0;
+    for (let i = 0; i < entries; i++) {
+      leader.process!.deliver(() => void leader.engine!.put("k", VALUE).catch(() => {}));
+      // oxlint-disable-next-line no-await-in-loop -- one after the other
+      await cluster.scheduler.advance(20);
+      const { firstIndex, lastIndex } = cluster.inside(leader)!.raft!;
+      most = Math.max(most, lastIndex - firstIndex + 1);
+    }
+    return most;
+  }
+}
+
+for (const store of ["segments", "memory"] as const) {
+  for (const fault of ["full", "hung"] as const) {
+    test(`a follower whose disk is ${fault} does not make the leader's log grow without bound, with the store ${store}`, async () => {
+      const scene = await new Scene(store).start();
+      const { cluster, leader, follower } = scene;
+      if (fault === "full") follower.disk.fileSystem.limit(0);
+      else follower.disk.hang();
+      const bytes = (await scene.write(400)) * VALUE.length;
+      // A hung follower is offered snapshots, each of which retains the log for ten election
+      // timeouts, or 150 writes.
+      const bytesMax = 4 * LIMIT_BYTES + (fault === "hung" ? 150 * VALUE.length : 0);
+      assert.ok(bytes > LIMIT_BYTES && bytes < bytesMax, `the leader has kept ${bytes} bytes`);
+      if (fault === "full") follower.disk.fileSystem.clearFaults();
+      else follower.disk.release();
+      await cluster.scheduler.advance(10_000);
+      assert.equal(cluster.inside(follower)!.appliedIndex, cluster.inside(leader)!.appliedIndex);
+    });
+  }
+}
+
+test("a member that cannot apply a long log tail writes no snapshot twice", async () => {
+  const { cluster, leader } = await new Scene("memory").start();
+  const names = cluster.nodes.map(({ name }) => name);
+  cluster.network.partition(names, [names.filter((name) => name !== leader.name), [leader.name]]);
+  leader.process!.deliver(() => void leader.engine!.put("k", "v".repeat(2 * LIMIT_BYTES)).catch(() => {}));
+  await cluster.scheduler.advance(1_000);
+  const { operations } = leader.disk.fileSystem;
+  await cluster.scheduler.advance(5_000);
+  assert.ok(leader.disk.fileSystem.operations - operations < 20, `${leader.disk.fileSystem.operations - operations} file calls`);
+});

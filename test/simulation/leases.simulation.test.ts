@@ -1,0 +1,106 @@
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { Engine } from "../../src/client/engine.ts";
+import { CROWDED, FAILOVERS, RESTARTS } from "./profiles.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import { simulate } from "./simulation.ts";
+
+test("with a leader lost every second for ten minutes, kept-alive leases survive and others expire on time", async (context) => {
+  // A 5 s lease may outlive its TTL by 100 ms per failover during its life, plus any leaderless
+  // time at its end.
+  const { leasePromises } = FAILOVERS;
+  assert.deepEqual(leasePromises, { lateMsMax: 1_000, keptLive: true });
+  const result = await simulate({
+    seed: 1,
+    profile: { ...FAILOVERS, faultsMs: 600_000, workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500, timeoutMs: 5_000 } },
+  });
+  const failovers = Object.entries(result.faults)
+    .filter(([kind]) => kind === "isolateLeader" || kind === "pauseLeader")
+    .reduce((sum, [, count]) => sum + count, 0);
+  context.diagnostic(`${failovers} leaders lost in ${Math.round(result.simulatedMs / 1_000)} s`);
+  assert.ok(failovers > 400);
+});
+
+test("if a single member restarts every second, unrenewed leases expire on time and no lease expires early", async () => {
+  assert.deepEqual(RESTARTS.leasePromises, { lateMsMax: 3_000, keptLive: false });
+  let restarts = 0;
+  for (let seed = 1; seed <= 10; seed++) {
+    // oxlint-disable-next-line no-await-in-loop -- one simulation at a time
+    const { faults } = await simulate({ seed, profile: RESTARTS });
+    restarts += Object.values(faults).reduce((sum, count) => sum + count, 0);
+  }
+  assert.ok(restarts > 100);
+});
+
+/** A single member whose keys are named after their TTL in seconds. */
+class LoneMember {
+  readonly cluster: SimCluster;
+  readonly node: SimNode;
+
+  constructor() {
+    this.cluster = new ObservedCluster({ seed: 1, nodes: 1, segmentBytes: 4 << 10, node: { snapshotLogBytesMin: 4 << 10 } });
+    this.node = this.cluster.nodes[0]!;
+  }
+
+  async start(): Promise<void> {
+    this.cluster.start(this.node);
+    // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+    while (this.node.engine?.state.kind !== "ready") await this.cluster.scheduler.advance(5);
+  }
+
+  call(run: (engine: Engine) => Promise<unknown>): void {
+    this.node.process!.deliver(() => void run(this.node.engine!));
+  }
+
+  putFor(...seconds: readonly number[]): void {
+    for (const each of seconds) this.call((engine) => engine.put(`ttl/${each}`, "", { ttlMs: each * 1_000 }));
+  }
+
+  /**
+   * Kills the process ("kill") or cuts the power ("crash"), and restarts the member after `downMs`.
+   * Returns the remaining keys.
+   */
+  async restart(end: "kill" | "crash", downMs: number): Promise<readonly number[]> {
+    this.cluster[end](this.node);
+    await this.cluster.scheduler.advance(downMs);
+    await this.start();
+    return this.left();
+  }
+
+  async left(): Promise<readonly number[]> {
+    let found: readonly number[] | undefined;
+    this.call(async (engine) => {
+      const { kvs } = await engine.range({ prefix: "ttl/" });
+      found = kvs.map(({ key }) => Number(Buffer.from(key).toString().slice(4))).toSorted((one, other) => one - other);
+    });
+    // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+    while (found === undefined) await this.cluster.scheduler.advance(5);
+    return found;
+  }
+}
+
+test("a restarted member knows how much time has passed, even if its log no longer has the start of the term", async () => {
+  const member = new LoneMember();
+  const { cluster, node } = member;
+  await member.start();
+  const termStart = cluster.inside(node)!.raft!.lastIndex;
+  member.putFor(60, 120);
+  for (let i = 0; i < 100; i++) member.call((engine) => engine.put("k", "x".repeat(500)));
+  await cluster.scheduler.advance(5_000);
+  assert.ok(cluster.inside(node)!.raft!.firstIndex > termStart, "the log is cut");
+  assert.deepEqual(await member.restart("kill", 40_000), [60, 120]);
+  assert.deepEqual(await member.restart("kill", 30_000), [120]);
+});
+
+test("after a single member loses power, its leases may expire late but not early", async () => {
+  const member = new LoneMember();
+  const { scheduler } = member.cluster;
+  await member.start();
+  member.putFor(10, 60);
+  await scheduler.advance(2_000);
+  assert.deepEqual(await member.restart("crash", 100_000), [10, 60]);
+  await scheduler.advance(11_000);
+  assert.deepEqual(await member.left(), [60]);
+  assert.deepEqual(await member.restart("kill", 50_000), []);
+});

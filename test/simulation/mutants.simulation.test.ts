@@ -1,0 +1,39 @@
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { simulate as simulateShipped } from "./simulation.ts";
+import { CANARIES, type Canary } from "./mutants/canaries.ts";
+import { replaceOnce, type Simulate } from "./mutants/canary-bundle.ts";
+import { buildSchemata } from "./mutants/mutant-schemata.ts";
+
+const schemata = await buildSchemata(CANARIES.map(({ edits }) => edits));
+after(() => schemata.close());
+
+/** Returns the first failing seed and its error, or undefined if none fails. */
+async function findingOf(simulate: Simulate, { profile, seedsMax, likelySeed = 1 }: Canary): Promise<string | undefined> {
+  for (const seed of new Set([likelySeed, ...Array.from({ length: seedsMax }, (_, i) => i + 1)])) {
+    try {
+      await simulate({ seed, profile });
+    } catch (error) {
+      return `seed ${seed}: ${String(error).split("\n", 1)[0]}`;
+    }
+  }
+  return undefined;
+}
+
+for (const canary of CANARIES) {
+  test(`the simulator detects the mutant: ${canary.name}`, async (context) => {
+    const found = await schemata.with(canary.edits, (simulate) => findingOf(simulate, canary));
+    assert.ok(found !== undefined, `not found in ${canary.seedsMax} seeds`);
+    context.diagnostic(found);
+  });
+}
+
+// A broken bundle, or state that a mutant has left behind, would make every mutant look detected.
+test("after all mutants, the bundle without an active one runs exactly like the shipped code", async () => {
+  assert.deepEqual(await schemata.with([], (simulate) => simulate({ seed: 6 })), await simulateShipped({ seed: 6 }));
+});
+
+test("a mutant whose target text is missing or duplicated fails the build", () => {
+  assert.throws(() => replaceOnce("abc", { file: "f", find: "x", replace: "" }), /0 times/);
+  assert.throws(() => replaceOnce("abab", { file: "f", find: "ab", replace: "" }), /2 times/);
+});

@@ -1,0 +1,99 @@
+/**
+ * Builds and loads the simulator with a mutation applied to the shipped sources. The text that an
+ * edit replaces must occur exactly once or the build fails, so code cannot move without its edit
+ * being updated.
+ */
+import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import path from "node:path";
+import { fileURLToPath, pathToFileURL } from "node:url";
+import { build } from "esbuild";
+import type { SimulationOptions, SimulationResult } from "../simulation.ts";
+
+/** One text replacement in one file, whose path is relative to src/. */
+export interface Edit {
+  readonly file: string;
+  readonly find: string;
+  readonly replace: string;
+}
+
+export type Simulate = (options: SimulationOptions) => Promise<SimulationResult>;
+
+/** Resolves correctly both from dist/testing/test, where this code runs, and from src/testing/test. */
+export const SOURCES: string = path.resolve(path.dirname(fileURLToPath(import.meta.url)), "../../../src");
+
+/**
+ * Builds the simulator with the given edits. `source` selects another entry file, which must export
+ * a `simulate` function. `close` removes the output.
+ */
+export async function buildSimulator<S = Simulate>(
+  edits: readonly Edit[],
+  source = "test/simulation/simulation.ts",
+): Promise<{ readonly simulate: S; close(): Promise<void> }> {
+  const { file, close } = await buildEdited(edits, source);
+  try {
+    const { simulate } = (await import(pathToFileURL(file).href)) as { readonly simulate: S };
+    return { simulate, close };
+  } catch (error) {
+    await close();
+    throw error;
+  }
+}
+
+/**
+ * Bundles a source file and its imports, with the given edits, into one file that can be imported
+ * or run. `close` removes it.
+ */
+export async function buildEdited(
+  edits: readonly Edit[],
+  source: string,
+): Promise<{ readonly file: string; close(): Promise<void> }> {
+  const directory = await mkdtemp(path.join(tmpdir(), "d-engine-canary-"));
+  const close = (): Promise<void> => rm(directory, { recursive: true, force: true });
+  try {
+    const file = path.join(directory, "edited.mjs");
+    const left = new Set(edits);
+    await build({
+      entryPoints: [path.join(SOURCES, source)],
+      outfile: file,
+      bundle: true,
+      platform: "node",
+      format: "esm",
+      target: "node20",
+      logLevel: "silent",
+      // CommonJS packages need require().
+      banner: { js: 'import { createRequire } from "node:module"; const require = createRequire(import.meta.url);' },
+      plugins: [
+        {
+          name: "edits",
+          setup: ({ onLoad }) => {
+            // Let esbuild read all other files itself, which is much faster.
+            const names = edits.map((edit) => path.basename(edit.file).replaceAll(".", "\\."));
+            onLoad({ filter: new RegExp(`(${names.join("|")})$`) }, async ({ path: at }) => {
+              const here = edits.filter((edit) => path.join(SOURCES, edit.file) === at);
+              if (here.length === 0) return undefined;
+              let contents = await readFile(at, "utf8");
+              for (const edit of here) {
+                contents = replaceOnce(contents, edit);
+                left.delete(edit);
+              }
+              return { contents, loader: "ts" };
+            });
+          },
+        },
+      ],
+    });
+    for (const edit of left) throw new Error(`${edit.file} is no part of ${source}, or not there`);
+    return { file, close };
+  } catch (error) {
+    await close();
+    throw error;
+  }
+}
+
+/** Applies the replacement. Throws unless the text occurs exactly once. */
+export function replaceOnce(contents: string, { file, find, replace }: Edit): string {
+  const parts = contents.split(find);
+  if (parts.length !== 2) throw new Error(`${file} holds ${parts.length - 1} times what the canary looks for: ${find}`);
+  return parts.join(replace);
+}

@@ -1,0 +1,105 @@
+/** Mutants of the authorization logic. */
+import { CALM_RIGHTS, RIGHTS, STALE_RIGHTS } from "../profiles.ts";
+import type { Canary } from "./canaries.ts";
+import type { Edit } from "./canary-bundle.ts";
+
+const gate = (find: string, replace: string): Edit => ({ file: "client/auth/gate.ts", find, replace });
+const userCalls = (find: string, replace: string): Edit => ({ file: "client/auth/user-calls.ts", find, replace });
+
+export interface RightsCanary extends Canary {
+  /** The seed to start from, which saves time for rare bugs. Default: 1. */
+  readonly firstSeed?: number;
+}
+
+export const RIGHTS_CANARIES: readonly RightsCanary[] = [
+  {
+    name: "the untaken branch of a transaction is not authorized",
+    edits: [
+      { file: "core/kv/commands/command-needs.ts", find: "for (const op of txn.failure) addNeeds(op, needs);", replace: "" },
+    ],
+    profile: CALM_RIGHTS,
+    seedsMax: 2,
+  },
+  {
+    name: "a watch outlives its right",
+    edits: [gate("if (!HARMLESS.has(change.kind)) this.#noteChange();", "")],
+    profile: CALM_RIGHTS,
+    seedsMax: 2,
+  },
+  {
+    name: "a watch outlives a permission whose revocation arrived in a snapshot",
+    edits: [gate("this.#doubt ??= news.doubt;\n      this.#noteChange();", "this.#doubt ??= news.doubt;")],
+    profile: { ...RIGHTS, faultMsMax: 3_000, faultEveryMs: 1_000, faults: { isolateLeader: 1 } },
+    firstSeed: 2,
+    seedsMax: 10,
+  },
+  {
+    name: "a decision stays cached after a role changes",
+    edits: [
+      {
+        file: "core/kv/accounts/judge.ts",
+        find: "if (!isMet(accounts, need, roles, user?.name)) return",
+        replace: `const met = user === undefined ? new Set() : (user.met ??= new Set());
+          const text = need.kind + String(need.where?.start ?? need.where);
+          if (met.has(text) || (isMet(accounts, need, roles, user?.name) && met.add(text))) continue;
+          return`,
+      },
+    ],
+    profile: CALM_RIGHTS,
+    seedsMax: 2,
+  },
+  {
+    name: "a write is authorized only on admission",
+    edits: [
+      userCalls(
+        "export class UserCalls",
+        `import { needsOfCommand as needsAtDoor } from "../../../src/core/kv/commands/command-needs.ts";
+          import { CommandReader as DoorReader } from "../../../src/core/kv/commands/command.ts";
+          export class UserCalls`,
+      ),
+      userCalls(
+        "return this.#calls.wrote(waiter, this.caller);",
+        `{
+            const reader = new DoorReader();
+            reader.open(batch.lastCommand(), 2);
+            reader.next();
+            return this.#calls.wrote(waiter, this.allows(needsAtDoor(reader)) ? undefined : this.caller);
+          }`,
+      ),
+    ],
+    profile: RIGHTS,
+    seedsMax: 10,
+  },
+  {
+    name: "a read is authorized only on admission",
+    edits: [
+      userCalls("if (refusal === undefined) waiter.take(answer, revision);", "if (true) waiter.take(answer, revision);"),
+      userCalls("if (denied === undefined) return answer;", "return answer;"),
+    ],
+    profile: RIGHTS,
+    firstSeed: 2,
+    seedsMax: 10,
+  },
+  {
+    name: "a member denies a permission that it has not learned of yet",
+    edits: [
+      gate("if (mustCatchUp || !this.allows(caller, needs)) await", "if (mustCatchUp || this.#ageMs() > STALE_MS_MAX) await"),
+    ],
+    profile: RIGHTS,
+    seedsMax: 12,
+  },
+  {
+    name: "a member without a quorum keeps serving reads",
+    edits: [gate("this.#ageMs() <= STALE_MS_MAX && judge(", "this.#ageMs() < Infinity && judge(")],
+    profile: STALE_RIGHTS,
+    firstSeed: 3,
+    seedsMax: 10,
+  },
+  {
+    name: "a member without a quorum keeps its watches open",
+    edits: [gate("if (leftMs() <= 0) this.#endHolds(", "if (false) this.#endHolds(")],
+    profile: STALE_RIGHTS,
+    firstSeed: 3,
+    seedsMax: 10,
+  },
+];

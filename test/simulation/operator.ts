@@ -1,0 +1,109 @@
+/**
+ * The simulated cluster's operator, which occasionally changes a member's advertised client address
+ * or transfers leadership. After healing, every member must know every other's address. A
+ * leadership transfer that reported success must really have happened.
+ */
+import type { Engine } from "../../src/client/engine.ts";
+import { internalsOf } from "../../src/client/opening/engine-internals.ts";
+import { EngineError, type ErrorCode } from "../../src/errors.ts";
+import { CheckFailure } from "./checkers/history.ts";
+import type { SimCluster, SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import type { SimRandom } from "../../src/testing/simulated/sim-random.ts";
+
+const MOVE_TIMEOUT_MS = 3_000;
+/** Errors that a transfer may return during faults. */
+const EXPECTED: ReadonlySet<ErrorCode> = new Set<ErrorCode>(["REFUSED", "TIMEOUT", "CLOSED", "UNAVAILABLE", "OVERLOADED"]);
+
+export class Operator {
+  /** How often each action was performed. */
+  readonly counts: { announced: number; moved: number; notMoved: number } = { announced: 0, moved: 0, notMoved: 0 };
+  readonly #cluster: SimCluster;
+  readonly #random: SimRandom;
+  readonly #onFinding: (error: unknown) => void;
+  readonly #takeBack = new WeakMap<Engine, () => void>();
+  #isOver = false;
+
+  constructor(cluster: SimCluster, onFinding: (error: unknown) => void) {
+    this.#cluster = cluster;
+    this.#random = cluster.random.split("operator");
+    this.#onFinding = onFinding;
+  }
+
+  /** Starts the operator. `everyMs` is the mean interval between actions. */
+  begin(everyMs: number): void {
+    const next = (): void => {
+      this.#cluster.scheduler.after(-Math.log(1 - this.#random.fraction()) * everyMs, () => {
+        if (this.#isOver) return;
+        this.#act();
+        next();
+      });
+    };
+    next();
+  }
+
+  /**
+   * Gives each member a final address and stops. Returns a predicate for whether every member knows
+   * all addresses.
+   */
+  end(nodes: readonly SimNode[]): () => boolean {
+    this.#isOver = true;
+    const urls = new Map(nodes.map((node) => [node.memberId, [`http://${node.name}:2379/last`]]));
+    for (const node of nodes) this.#announce(node, urls.get(node.memberId)!);
+    return () => nodes.every(({ engine }) => engine !== undefined && knows(engine, urls));
+  }
+
+  #act(): void {
+    const running = this.#cluster.nodes.filter((node) => node.process?.isRunning === true && node.engine !== undefined);
+    if (running.length === 0) return;
+    const node = this.#random.pick(running);
+    if (this.#random.chance(0.6)) {
+      const urls = Array.from({ length: this.#random.below(3) }, () => `http://${node.name}:${this.#random.below(100)}`);
+      this.#announce(node, urls);
+      return;
+    }
+    // A node that has not opened yet has no ID.
+    const picked = this.#random.chance(0.7) ? this.#random.pick(this.#cluster.nodes).memberId : "";
+    const to = picked === "" ? undefined : picked;
+    const { engine } = node;
+    node.process?.deliver(() => {
+      this.#move(engine!, to).catch(this.#onFinding);
+    });
+  }
+
+  #announce(node: SimNode, urls: readonly string[]): void {
+    const { engine } = node;
+    node.process?.deliver(() => {
+      const { addresses } = internalsOf(engine!)!;
+      const takeBack = addresses.add(urls);
+      this.#takeBack.get(engine!)?.();
+      this.#takeBack.set(engine!, takeBack);
+      this.counts.announced++;
+    });
+  }
+
+  async #move(engine: Engine, to: string | undefined): Promise<void> {
+    const before = engine.leader();
+    try {
+      await engine.cluster.moveLeader(to, { timeoutMs: MOVE_TIMEOUT_MS });
+    } catch (error) {
+      if (!EngineError.is(error) || !EXPECTED.has(error.code)) throw error;
+      this.counts.notMoved++;
+      return;
+    }
+    this.counts.moved++;
+    const after = engine.leader();
+    const hasMoved = to === undefined ? after?.term !== before?.term : after?.id === to;
+    if (!hasMoved)
+      throw new CheckFailure(
+        "move of leadership",
+        `to ${to ?? "anyone"} from ${JSON.stringify(before)}: ${JSON.stringify(after)}`,
+      );
+  }
+}
+
+function knows(engine: Engine, urls: ReadonlyMap<string, readonly string[]>): boolean {
+  const { members } = internalsOf(engine)!.status.members.value;
+  return [...urls].every(
+    ([id, wanted]) => members.find((member) => member.id === id)?.clientAddresses.join(" ") === wanted.join(" "),
+  );
+}

@@ -1,0 +1,452 @@
+/**
+ * Named partial plans, each of which focuses the simulation on one area. Each mutant specifies the
+ * profile that catches it quickly.
+ */
+import { STALE_MS_MAX } from "../../src/client/auth/gate.ts";
+import type { LeasePlan } from "./workloads/lease-workload.ts";
+import type { NetworkPlan, SwarmProfile } from "./fault-plan.ts";
+import type { RightsPlan } from "./workloads/rights-workload.ts";
+import type { TxnPlan } from "./workloads/txn-workload.ts";
+import type { WorkloadOptions } from "./workloads/workload.ts";
+
+const CALM: NetworkPlan = { lossRate: 0, duplicateRate: 0, reorderRate: 0, delayMaxMs: 0.6 };
+
+/** Many calls on few keys. */
+export const CROWDED: WorkloadOptions = {
+  clientsPerNode: 2,
+  thinkMs: 10,
+  keys: 3,
+  writeShare: 0.4,
+  ttlShare: 0,
+  leaseReadShare: 0.3,
+  eventualReadShare: 0.1,
+  bigShare: 0,
+  bigBytes: 0,
+  timeoutMs: 500,
+  watchesPerNode: 0,
+};
+
+const NO_LEASES: LeasePlan = {
+  holdersPerNode: 0,
+  ttlMsMin: 300,
+  ttlMsMax: 1_000,
+  keptShare: 0.5,
+  renewedShare: 0.3,
+  revokedShare: 0.3,
+};
+
+const NO_TRANSACTIONS: TxnPlan = {
+  clientsPerNode: 0,
+  thinkMs: 15,
+  keys: 4,
+  accounts: 3,
+  transferShare: 0.25,
+  txnShare: 0.25,
+  updateShare: 0.05,
+  plainShare: 0.1,
+  compactShare: 0,
+  pastShare: 0.4,
+  eventualShare: 0.3,
+  leaseShare: 0.3,
+  watchesPerNode: 0,
+};
+
+const SHORT: SwarmProfile = {
+  nodes: 3,
+  faultsMs: 5_000,
+  electionTimeoutMs: 300,
+  heartbeatMs: 30,
+  clockDrift: 0,
+  diskMaxMs: 0.5,
+  network: CALM,
+  faultEveryMs: 200,
+  faultMsMax: 600,
+  isEarly: false,
+  membershipEveryMs: undefined,
+  operatorEveryMs: undefined,
+  historyMs: 3_600_000,
+  historyRevisionsMin: 10,
+  workload: CROWDED,
+  leases: NO_LEASES,
+  transactions: NO_TRANSACTIONS,
+  turnRecordsMax: 1 << 30,
+  watchPartEvents: 1 << 30,
+  scanPageBytes: 256 << 10,
+};
+
+/** Frequent leader changes. */
+export const ELECTIONS: SwarmProfile = {
+  ...SHORT,
+  network: { ...CALM, lossRate: 0.05, delayMaxMs: 20 },
+  faults: { crashLeader: 2, crash: 1, isolateLeader: 3, partition: 2, pauseLeader: 1, slowDisk: 1 },
+};
+
+/** Slow disks and power loss. */
+export const DISKS: SwarmProfile = {
+  ...SHORT,
+  segmentBytes: 8 << 10,
+  faults: { slowDisk: 3, crash: 2, crashLeader: 2, crashAll: 1, isolateLeader: 1 },
+};
+
+/** Record stores are constantly written, in small segments, and referenced by the log, under power loss. */
+export const STORES: SwarmProfile = {
+  ...SHORT,
+  store: "segments",
+  segmentBytes: 4 << 10,
+  snapshotLogBytesMin: 2 << 10,
+  historyRevisionsMax: 200,
+  faults: { slowDisk: 3, crash: 3, crashLeader: 2, crashAll: 2, isolateLeader: 2, kill: 1 },
+};
+
+/** Disks fill up and free up again, sometimes all at once, while members crash. */
+export const FULL_DISKS: SwarmProfile = {
+  ...SHORT,
+  faultsMs: 8_000,
+  segmentBytes: 16 << 10,
+  faultMsMax: 3_000,
+  faults: { fullDisk: 4, slowDisk: 1, hungDisk: 1, crash: 1, kill: 1, crashLeader: 1, isolateLeader: 1 },
+  workload: { ...CROWDED, thinkMs: 5, writeShare: 0.7, bigShare: 0.1, bigBytes: 4_000 },
+};
+
+/**
+ * The disks of a majority fill up, but not the leader's. There are no other faults, so every call
+ * must get a response, even if it is NO_SPACE.
+ */
+export const FULL_MAJORITIES: SwarmProfile = {
+  ...SHORT,
+  faultsMs: 6_000,
+  segmentBytes: 64 << 10,
+  faultEveryMs: 1_500,
+  faultMsMax: 3_000,
+  faults: { fullMajority: 1 },
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 20, writeShare: 0.8, bigShare: 0.8, bigBytes: 8_000, timeoutMs: 1_000 },
+  isAnswered: true,
+};
+
+/** The network drops, duplicates and reorders frames. */
+export const LOSSY: SwarmProfile = {
+  ...SHORT,
+  network: { lossRate: 0.1, duplicateRate: 0.1, reorderRate: 0.2, delayMaxMs: 5 },
+  faults: { reset: 1, oneWay: 1 },
+};
+
+/** Leader leases are held and lost while they serve reads. */
+export const LEASES: SwarmProfile = {
+  ...SHORT,
+  faults: { isolateLeader: 3, crash: 2, kill: 2, oneWay: 3, pauseLeader: 1, close: 1 },
+  workload: { ...CROWDED, writeShare: 0.1, leaseReadShare: 0.8 },
+};
+
+/** Clients grant, keep alive, renew, revoke and abandon leases, during leader changes and partitions. */
+export const HOLDERS: SwarmProfile = {
+  ...SHORT,
+  faultsMs: 8_000,
+  faults: { isolateLeader: 2, oneWay: 2, partition: 2, crash: 1, kill: 1, pause: 1, pauseLeader: 2, suspend: 1, close: 0.5 },
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 40, leaseReadShare: 0.2 },
+  leases: { ...NO_LEASES, holdersPerNode: 4, ttlMsMax: 1_500 },
+};
+
+/** Members are constantly partitioned and reconnected, so they learn late of what was applied long ago. */
+export const LATE_ANSWERS: SwarmProfile = {
+  ...HOLDERS,
+  faultsMs: 10_000,
+  faultEveryMs: 150,
+  faultMsMax: 900,
+  faults: { oneWay: 3, partition: 3, slowDisk: 1 },
+  leases: { ...NO_LEASES, holdersPerNode: 6, ttlMsMin: 600, ttlMsMax: 900, keptShare: 1 },
+};
+
+/**
+ * The only fault is losing the leader once a second, for a few hundred milliseconds. An unrenewed
+ * lease must expire soon after a failover, and a kept-alive lease must not expire.
+ */
+export const FAILOVERS: SwarmProfile = {
+  ...SHORT,
+  faultsMs: 20_000,
+  faultEveryMs: 1_000,
+  faultMsMax: 400,
+  faults: { isolateLeader: 2, pauseLeader: 1 },
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 100, timeoutMs: 5_000 },
+  leases: { ...NO_LEASES, holdersPerNode: 3, ttlMsMin: 5_000, ttlMsMax: 5_000 },
+  leasePromises: { lateMsMax: 1_000, keptLive: true },
+};
+
+/**
+ * A single member restarts once a second. An unrenewed lease must still expire on time, and none
+ * may expire early.
+ */
+export const RESTARTS: SwarmProfile = {
+  ...FAILOVERS,
+  nodes: 1,
+  faults: { kill: 2, close: 1 },
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 2_000, timeoutMs: 5_000 },
+  leasePromises: { lateMsMax: 3_000, keptLive: false },
+};
+
+/** A single member uses inline appends, and loses power or its process. */
+export const ALONE: SwarmProfile = {
+  ...STORES,
+  nodes: 1,
+  segmentBytes: 32 << 10,
+  snapshotLogBytesMin: 64 << 10,
+  faultEveryMs: 600,
+  faults: { crash: 3, kill: 1, close: 1, pause: 1, slowDisk: 1 },
+  workload: { ...CROWDED, clientsPerNode: 4, watchesPerNode: 1 },
+};
+
+/** A single member gains two others during faults, and must then consult them before it reads. */
+const GROWING: SwarmProfile = { ...ALONE, nodes: 3, joiners: 2, faults: { isolateLeader: 3, pause: 1, crash: 1, kill: 1 } };
+
+/** A leader was paused and does not learn what it missed. */
+export const STRANDED: SwarmProfile = {
+  ...SHORT,
+  faultEveryMs: 400,
+  faultMsMax: 2_000,
+  faults: { strandLeader: 1, stallLeader: 1 },
+  workload: { ...CROWDED, clientsPerNode: 4, thinkMs: 15, writeShare: 0.2, leaseReadShare: 0.5 },
+};
+
+/** Many watches start in the past and lag behind, so that compactions and snapshots overtake them. */
+export const WATCHES: SwarmProfile = {
+  ...SHORT,
+  historyRevisionsMax: 100,
+  snapshotLogBytesMin: 8 << 10,
+  segmentBytes: 8 << 10,
+  watchCreditBytes: 256,
+  faultMsMax: 2_000,
+  faults: { isolateLeader: 1, partition: 3, pause: 2, crash: 2, kill: 1 },
+  workload: { ...CROWDED, writeShare: 0.8, ttlShare: 0.1, watchesPerNode: 6 },
+};
+
+/** Leases must outlive lost votes. Writes are rare, so that no log is ahead of another. */
+export const FORGETFUL: SwarmProfile = {
+  ...SHORT,
+  faultEveryMs: 1_500,
+  faults: { forgetfulVoter: 1, oneWay: 0.5 },
+  workload: { ...CROWDED, writeShare: 0.0005, thinkMs: 20 },
+};
+
+/** Leadership transfers whose message is delayed. */
+export const HANDOVERS: SwarmProfile = { ...FORGETFUL, faults: { lateHandover: 1 } };
+
+/** Voters are demoted to learners and promoted again. */
+export const MEMBERSHIP: SwarmProfile = {
+  ...SHORT,
+  nodes: 5,
+  membershipEveryMs: 200,
+  network: { ...CALM, delayMaxMs: 10 },
+  faults: { isolateLeader: 2, partition: 2, crashLeader: 1, slowDisk: 1 },
+};
+
+/** Constant client address changes, leadership transfers and voter changes. */
+export const OPERATED: SwarmProfile = {
+  ...MEMBERSHIP,
+  operatorEveryMs: 60,
+  faults: { isolateLeader: 2, partition: 1, crashLeader: 1, kill: 1 },
+};
+
+/** Nodes join, catch up and become voters, while leaders change and members crash. */
+export const JOINS: SwarmProfile = {
+  ...SHORT,
+  nodes: 5,
+  joiners: 2,
+  snapshotLogBytesMin: 8 << 10,
+  segmentBytes: 8 << 10,
+  faults: { isolateLeader: 2, partition: 1, crashLeader: 1, crash: 2, kill: 2, pause: 1 },
+};
+
+/** Disks are lost one after another, and each member rejoins as a new one. */
+export const LOST_DISKS: SwarmProfile = {
+  ...SHORT,
+  replacesLostDisks: true,
+  faultsMs: 12_000,
+  snapshotLogBytesMin: 8 << 10,
+  segmentBytes: 8 << 10,
+  faults: { wipe: 6, isolateLeader: 1, crashLeader: 1, kill: 1, close: 1 },
+};
+
+/** Files are corrupted, on one member at a time, which then recovers from the others. */
+export const CORRUPTIONS: SwarmProfile = {
+  ...LOST_DISKS,
+  faultsMs: 6_000,
+  faults: { corruption: 8, isolateLeader: 1, crash: 1, crashAll: 0.3, slowDisk: 1 },
+};
+
+/** Members, often the leader, are removed and rejoin as new ones. */
+export const REMOVALS: SwarmProfile = {
+  ...SHORT,
+  replacesLostDisks: true,
+  removesMembers: true,
+  faultsMs: 8_000,
+  faultEveryMs: 500,
+  network: { ...CALM, delayMaxMs: 20 },
+  faults: { isolateLeader: 2, partition: 2, oneWay: 1, pause: 1, slowDisk: 1 },
+};
+
+/** Members stay away long enough to lose their votes and later regain them, while others join. */
+export const GONE_MEMBERS: SwarmProfile = {
+  ...JOINS,
+  replaceAfterMs: 400,
+  faultsMs: 12_000,
+  faultEveryMs: 500,
+  faultMsMax: 4_000,
+  faults: { isolateLeader: 0.3, crash: 3, kill: 2, pause: 2 },
+};
+
+/** Members constantly check for divergence, while snapshots and compactions change what they hold. */
+export const DATA_CHECKS: SwarmProfile = {
+  ...SHORT,
+  dataCheckMs: 200,
+  snapshotLogBytesMin: 8 << 10,
+  segmentBytes: 8 << 10,
+  historyRevisionsMax: 200,
+  faults: { isolateLeader: 2, partition: 1, crash: 1, crashLeader: 1, kill: 2, pause: 1 },
+};
+
+/** Transactions only. */
+const QUIET: WorkloadOptions = { ...CROWDED, clientsPerNode: 0 };
+
+/** Transactions, transfers and historical reads, under leader changes and power loss. */
+export const TRANSACTIONS: SwarmProfile = {
+  ...SHORT,
+  store: "segments",
+  segmentBytes: 8 << 10,
+  snapshotLogBytesMin: 8 << 10,
+  historyRevisionsMax: 100_000,
+  faults: { isolateLeader: 2, partition: 1, crash: 1, crashLeader: 1, kill: 1, pauseLeader: 1 },
+  workload: QUIET,
+  transactions: { ...NO_TRANSACTIONS, clientsPerNode: 3, watchesPerNode: 1 },
+  turnRecordsMax: 3,
+  scanPageBytes: 200,
+};
+
+/** Clients increment two counters while leaders fail. */
+export const INCREMENTS: SwarmProfile = {
+  ...TRANSACTIONS,
+  transactions: { ...NO_TRANSACTIONS, clientsPerNode: 3, watchesPerNode: 1, transferShare: 0, txnShare: 0, incrementShare: 0.6 },
+};
+
+/** Lagging watches receive transactions in several batches, while snapshots are installed. */
+export const PARTS: SwarmProfile = {
+  ...TRANSACTIONS,
+  historyRevisionsMax: 100,
+  watchCreditBytes: 256,
+  watchPartEvents: 1,
+  faultMsMax: 2_000,
+  faults: { isolateLeader: 1, partition: 3, pause: 2, crash: 1, kill: 1 },
+  transactions: { ...NO_TRANSACTIONS, clientsPerNode: 3, watchesPerNode: 6 },
+};
+
+/** Historical reads under constant compaction: manual, by age and by revision count. */
+export const PASTS: SwarmProfile = {
+  ...TRANSACTIONS,
+  historyRevisionsMax: 300,
+  historyMs: 1_000,
+  historyRevisionsMin: 20,
+  faults: { isolateLeader: 1, partition: 1, kill: 1, pause: 1 },
+  transactions: {
+    ...NO_TRANSACTIONS,
+    clientsPerNode: 3,
+    watchesPerNode: 1,
+    compactShare: 0.01,
+    pastShare: 0.7,
+    transferShare: 0.3,
+    txnShare: 0.15,
+  },
+};
+
+/** Clients send bounded-staleness reads to partitioned members. */
+export const STALE: SwarmProfile = {
+  ...TRANSACTIONS,
+  faultMsMax: 1_500,
+  faults: { isolateLeader: 1, partition: 2, oneWay: 2, pause: 1 },
+  transactions: {
+    ...NO_TRANSACTIONS,
+    clientsPerNode: 3,
+    eventualShare: 0.8,
+    leaseShare: 0.1,
+    pastShare: 0.1,
+    transferShare: 0.2,
+    txnShare: 0.1,
+  },
+};
+
+/** Disks are lost, starting at bootstrap. */
+export const FOUNDINGS: SwarmProfile = { ...SHORT, isEarly: true, faults: { wipe: 2, crash: 1 } };
+
+/** An impostor responds at the address of a member that is down, and rejects the others. */
+export const STRANGERS: SwarmProfile = { ...SHORT, faults: { stranger: 2, isolateLeader: 1 } };
+
+const USERS: RightsPlan = { changeEveryMs: 150, thinkMs: 20, enablesAuth: true, remoteShare: 0.3, watchEndsMsMax: undefined };
+
+/**
+ * Permissions are granted and revoked while members are partitioned, pause, restart and install
+ * snapshots.
+ */
+export const RIGHTS: SwarmProfile = {
+  ...SHORT,
+  faultEveryMs: 400,
+  faultMsMax: 1_200,
+  snapshotLogBytesMin: 8 << 10,
+  segmentBytes: 8 << 10,
+  faults: { partition: 2, isolateLeader: 2, oneWay: 1, crash: 1, crashLeader: 1, kill: 1, pause: 1, suspend: 1, slowDisk: 1 },
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 50 },
+  rights: USERS,
+};
+
+/** All members can reach a quorum, so a watch must end within a second of losing its permission. */
+export const CALM_RIGHTS: SwarmProfile = { ...RIGHTS, faultsMs: 2_000, faults: {}, rights: { ...USERS, watchEndsMsMax: 1_000 } };
+
+/** Members are partitioned for longer than they may serve users. Auth is disabled, which must not matter. */
+export const STALE_RIGHTS: SwarmProfile = {
+  ...RIGHTS,
+  faultsMs: 30_000,
+  electionTimeoutMs: 1_000,
+  heartbeatMs: 100,
+  faultEveryMs: 6_000,
+  faultMsMax: 60_000,
+  faults: { isolateLeader: 1 },
+  workload: { ...CROWDED, clientsPerNode: 1, thinkMs: 500 },
+  // A member checks with a quorum once a second, and each request may take a second.
+  rights: { changeEveryMs: 1_000, thinkMs: 150, enablesAuth: false, remoteShare: 0, watchEndsMsMax: STALE_MS_MAX + 2_000 },
+};
+
+/** All profiles by name, for the command line. */
+export const PROFILES: Readonly<Record<string, SwarmProfile>> = {
+  watches: WATCHES,
+  parts: PARTS,
+  calm: { ...SHORT, faults: {} },
+  elections: ELECTIONS,
+  disks: DISKS,
+  stores: STORES,
+  fullDisks: FULL_DISKS,
+  fullMajorities: FULL_MAJORITIES,
+  lossy: LOSSY,
+  leases: LEASES,
+  holders: HOLDERS,
+  failovers: FAILOVERS,
+  restarts: RESTARTS,
+  alone: ALONE,
+  growing: GROWING,
+  lateAnswers: LATE_ANSWERS,
+  stranded: STRANDED,
+  forgetful: FORGETFUL,
+  handovers: HANDOVERS,
+  membership: MEMBERSHIP,
+  operated: OPERATED,
+  joins: JOINS,
+  lostDisks: LOST_DISKS,
+  corruptions: CORRUPTIONS,
+  removals: REMOVALS,
+  goneMembers: GONE_MEMBERS,
+  dataChecks: DATA_CHECKS,
+  foundings: FOUNDINGS,
+  strangers: STRANGERS,
+  transactions: TRANSACTIONS,
+  increments: INCREMENTS,
+  pasts: PASTS,
+  stale: STALE,
+  rights: RIGHTS,
+  calmRights: CALM_RIGHTS,
+  staleRights: STALE_RIGHTS,
+};

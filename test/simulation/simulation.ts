@@ -1,0 +1,436 @@
+/**
+ * Runs one seed, from an empty cluster to a verdict. In the safety phase, clients run while faults
+ * come and go, and invariants are checked after every event. Then everything heals and the liveness
+ * phase begins: all members must serve again and agree on the data, and every watch must have
+ * received all of its events. Finally, the client histories are checked.
+ */
+import { checkAccounts, checkWatchedAccounts, TXN_PREFIX } from "./workloads/accounts.ts";
+import { CheckFailure, type Operation } from "./checkers/history.ts";
+import { LEASE_PREFIX, LeaseHistory } from "./checkers/lease-history.ts";
+import { LeaseWorkload } from "./workloads/lease-workload.ts";
+import { checkKeys } from "./checkers/key-linearizability.ts";
+import { checkLinearizability } from "./checkers/linearizability.ts";
+import { RIGHTS_PREFIX } from "./checkers/rights-checker.ts";
+import { RightsWorkload } from "./workloads/rights-workload.ts";
+import { Nemesis } from "./nemesis.ts";
+import { Operator } from "./operator.ts";
+import { Removals } from "./removals.ts";
+import { ObservedCluster } from "./observed-cluster.ts";
+import { SimCluster, type SimNode } from "../../src/testing/simulated/sim-cluster.ts";
+import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
+import type { Message } from "../../src/core/raft/message.ts";
+import { TxnWorkload } from "./workloads/txn-workload.ts";
+import { drawPlan, type SwarmPlan, type SwarmProfile } from "./fault-plan.ts";
+import { checkWatch } from "./checkers/watch-checker.ts";
+import { TTL_PREFIX, Workload, type WorkloadCounts } from "./workloads/workload.ts";
+import { internalsOf } from "../../src/client/opening/engine-internals.ts";
+
+/** The cluster did not recover after everything had healed. */
+export class LivenessFailure extends Error {
+  constructor(finding: string) {
+    super(`liveness: ${finding}`);
+    this.name = "LivenessFailure";
+  }
+}
+
+export interface SimulationResult {
+  readonly seed: number;
+  readonly simulatedMs: number;
+  readonly events: number;
+  readonly traceHash: number;
+  readonly operations: WorkloadCounts;
+  readonly revisions: number;
+  readonly faults: Readonly<Record<string, number>>;
+  /** False if the second check was abandoned for a key whose history is too long. */
+  readonly isCrossChecked: boolean;
+}
+
+export interface SimulationOptions {
+  readonly seed: number;
+  readonly profile?: SwarmProfile;
+  /** Called for each trace note, such as faults, starts and exits. */
+  readonly trace?: (text: string) => void;
+  /** Also traces every message between members. */
+  readonly isMessageTraced?: boolean;
+}
+
+/** Deadline for all members to serve again after healing, in election timeouts. */
+const HEAL_ELECTION_TIMEOUTS = 30;
+const HEAL_MS_MIN = 20_000;
+const STEP_MS = 50;
+const CROSS_CHECK_STEPS = 20_000;
+/** Keys that expire, and keys written by transactions and users. */
+const SKIPPED: readonly string[] = [TTL_PREFIX, LEASE_PREFIX, TXN_PREFIX, RIGHTS_PREFIX];
+
+/**
+ * Runs one seed. Rejects with CheckFailure, LivenessFailure, or anything else that the code under
+ * test throws.
+ */
+export async function simulate(options: SimulationOptions): Promise<SimulationResult> {
+  const simulation = new Simulation(options);
+  // An unhandled rejection is a bug in the code under test. Report the seed before the process
+  // exits.
+  const onRejection = (reason: unknown): void => simulation.onRejection(reason);
+  process.on("unhandledRejection", onRejection);
+  try {
+    return await simulation.run();
+  } finally {
+    process.off("unhandledRejection", onRejection);
+  }
+}
+
+class Simulation {
+  readonly #options: SimulationOptions;
+  readonly #plan: SwarmPlan;
+  readonly #cluster: ObservedCluster;
+  readonly #workload: Workload;
+  readonly #leases: LeaseWorkload;
+  readonly #leaseHistory: LeaseHistory;
+  readonly #transactions: TxnWorkload;
+  readonly #rights: RightsWorkload | undefined;
+  readonly #nemesis: Nemesis;
+  readonly #operator: Operator;
+  readonly #removals: Removals;
+  #rejection: Error | undefined;
+
+  constructor(options: SimulationOptions) {
+    this.#options = options;
+    const draw = new SimCluster({ seed: options.seed, nodes: 0 }).random.split("plan");
+    const plan = drawPlan(draw, options.profile);
+    this.#plan = plan;
+    const { electionTimeoutMs, heartbeatMs } = plan;
+    this.#cluster = new ObservedCluster({
+      seed: options.seed,
+      nodes: plan.nodes,
+      joiners: plan.joiners,
+      clockDrift: plan.clockDrift,
+      segmentBytes: plan.segmentBytes,
+      engine: { electionTimeoutMs, heartbeatMs, ifWiped: plan.replacesLostDisks ? "replace" : "refuse" },
+      node: {
+        snapshotLogBytesMin: plan.snapshotLogBytesMin,
+        // Leaders often wait for their record store.
+        storeLagBytesMax: plan.snapshotLogBytesMin / 2,
+        historyRevisionsMax: plan.historyRevisionsMax,
+        historyRevisionsMin: Math.min(plan.historyRevisionsMin, plan.historyRevisionsMax),
+        historyMs: plan.historyMs,
+        turnRecordsMax: plan.turnRecordsMax,
+        watchPartEvents: plan.watchPartEvents,
+        dataBytesMax: plan.dataBytesMax,
+        store: plan.store,
+        ...(plan.replaceAfterMs === undefined ? {} : { replaceAfterMs: plan.replaceAfterMs }),
+        ...(plan.dataCheckMs === undefined ? {} : { dataCheckMs: plan.dataCheckMs }),
+      },
+      settings: { watchCreditBytes: plan.watchCreditBytes, scanPageBytes: plan.scanPageBytes },
+    });
+    const { scheduler, random, observer } = this.#cluster;
+    scheduler.onTrace = options.trace;
+    if (options.isMessageTraced === true) this.#traceMessages();
+    this.#workload = new Workload({
+      scheduler,
+      random: random.split("workload"),
+      workload: plan.workload,
+      revision: () => observer.model.revision,
+    });
+    const { model } = observer;
+    this.#leaseHistory = new LeaseHistory({ model, clockDrift: plan.clockDrift, promises: plan.leasePromises });
+    model.onChange = (change) => this.#leaseHistory.onChange(change, scheduler.now);
+    this.#leases = new LeaseWorkload({
+      workload: this.#workload,
+      history: this.#leaseHistory,
+      plan: plan.leases,
+      random: random.split("leases"),
+    });
+    this.#transactions = new TxnWorkload({
+      workload: this.#workload,
+      plan: plan.transactions,
+      random: random.split("transactions"),
+      clockDrift: plan.clockDrift,
+      revision: () => model.revision,
+    });
+    this.#rights =
+      plan.rights &&
+      new RightsWorkload({ cluster: this.#cluster, workload: this.#workload, plan: plan.rights, clockDrift: plan.clockDrift });
+    model.now = () => scheduler.now;
+    observer.history.rules = {
+      ms: plan.historyMs,
+      revisionsMin: Math.min(plan.historyRevisionsMin, plan.historyRevisionsMax),
+      revisionsMax: plan.historyRevisionsMax,
+      // The limit is half the quota, which is out of reach unless the quota is small.
+      isBoundByBytes: plan.dataBytesMax < 1 << 30,
+      isAsked: (revision) => this.#transactions.compactions.some((asked) => asked.revision === revision),
+      wasDiskFull: () => (this.#nemesis.counts.fullDisk ?? 0) + (this.#nemesis.counts.fullMajority ?? 0) > 0,
+    };
+    this.#nemesis = new Nemesis(this.#cluster, plan);
+    this.#operator = new Operator(this.#cluster, (error) => this.onRejection(error));
+    this.#removals = new Removals(this.#cluster, (error) => this.onRejection(error));
+    const look = scheduler.afterEvent;
+    scheduler.afterEvent = () => {
+      look?.();
+      this.#throwUnexpected();
+    };
+    this.#cluster.onOpened = (node, engine) => {
+      if (node.process === undefined) return;
+      const beside = { name: node.name, boot: node.boot, process: node.process, client: engine };
+      this.#workload.attach(beside);
+      this.#leases.attach(beside);
+      this.#transactions.attach(beside);
+      this.#rights?.attach(node, engine);
+    };
+  }
+
+  #traceMessages(): void {
+    const { network, nodes, scheduler } = this.#cluster;
+    const { observe } = network;
+    const nameOf = (id: string): string => nodes.find((node) => node.memberId === id)?.name ?? id;
+    network.observe = (from, to, lane, frame) => {
+      const message = decodeRaftMessage(frame, { from: from.memberId, to });
+      const text = message === undefined ? `frame ${frame[0]} of ${frame.byteLength} bytes` : describe(message);
+      scheduler.note(`${from.name} > ${nameOf(to)} ${lane} ${text}`);
+      observe?.(from, to, lane, frame);
+    };
+  }
+
+  onRejection(reason: unknown): void {
+    this.#rejection ??= reason instanceof Error ? reason : new Error(String(reason));
+  }
+
+  async run(): Promise<SimulationResult> {
+    const { scheduler, nodes, founders } = this.#cluster;
+    scheduler.note(`plan ${JSON.stringify(this.#plan)}`);
+    for (const node of founders) scheduler.after(this.#cluster.random.below(200), () => this.#cluster.start(node));
+    if (!this.#plan.isEarly)
+      await this.#until("the cluster is founded", () => founders.every((node) => node.engine?.state.kind === "ready"));
+    for (const node of nodes.slice(founders.length))
+      scheduler.after(this.#cluster.random.below(this.#plan.faultsMs), () => this.#cluster.start(node));
+    this.#nemesis.begin();
+    this.#rights?.begin();
+    if (this.#plan.operatorEveryMs !== undefined) this.#operator.begin(this.#plan.operatorEveryMs);
+    if (this.#plan.removesMembers) this.#removals.begin();
+    await scheduler.advance(this.#plan.faultsMs);
+    this.#removals.end();
+    this.#nemesis.end();
+    await this.#recover();
+    await this.#settle();
+    this.#check();
+    const { counts } = this.#cluster.network;
+    return {
+      seed: this.#options.seed,
+      simulatedMs: scheduler.now,
+      events: scheduler.events,
+      traceHash: scheduler.traceHash,
+      operations: this.#workload.counts,
+      revisions: this.#cluster.observer.model.revision,
+      faults: {
+        ...this.#nemesis.counts,
+        ...this.#operator.counts,
+        ...this.#removals.counts,
+        ...this.#rights?.counts,
+        lost: counts.lost,
+        duplicated: counts.duplicated,
+        reordered: counts.reordered,
+        linkReset: counts.resets,
+      },
+      isCrossChecked: this.#isCrossChecked,
+    };
+  }
+
+  #isCrossChecked = true;
+
+  async #until(what: string, holds: () => boolean): Promise<void> {
+    const { scheduler } = this.#cluster;
+    const allowedMs = Math.max(HEAL_MS_MIN, HEAL_ELECTION_TIMEOUTS * this.#plan.electionTimeoutMs);
+    const deadline = scheduler.now + allowedMs;
+    while (!holds()) {
+      if (scheduler.now > deadline) throw new LivenessFailure(`${what}: not within ${allowedMs} ms\n  ${this.#states()}`);
+      // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
+      await scheduler.advance(STEP_MS);
+    }
+  }
+
+  /** Returns the members that must serve once everything has healed. */
+  #healthy(): readonly SimNode[] {
+    return this.#cluster.nodes.filter((node) => {
+      const staysDown = this.#nemesis.corrupted.has(node.name) && !this.#plan.replacesLostDisks;
+      if (staysDown && node.openingError !== undefined) return false;
+      return !(this.#nemesis.wiped.has(node.name) && node.engine?.state.kind !== "ready");
+    });
+  }
+
+  async #recover(): Promise<void> {
+    if (this.#plan.removesMembers) await this.#until("all removed members are back", () => this.#removals.isWhole);
+    // An engine that the last fault is still closing also has the state "ready".
+    const isReady = ({ engine }: SimNode): boolean => engine?.state.kind === "ready" && !internalsOf(engine)!.context.ended;
+    await this.#until("all members are ready", () => this.#healthy().every(isReady));
+    if ((this.#plan.joiners > 0 || this.#plan.replacesLostDisks) && this.#plan.membershipEveryMs === undefined)
+      await this.#until("all members vote", () =>
+        this.#healthy().every((node) => this.#cluster.inside(node)?.raft?.isVoter() === true),
+      );
+    const waiting = new Set(this.#healthy());
+    for (const node of waiting) this.#finalWrite(node, () => waiting.delete(node));
+    await this.#until("every member accepts a write", () => waiting.size === 0);
+    await this.#until("every member knows where the others serve clients", this.#operator.end(this.#healthy()));
+  }
+
+  /** Writes through the node, retrying until the write is acknowledged. */
+  #finalWrite(node: SimNode, done: () => void): void {
+    const value = this.#workload.uniqueValue(`final@${node.name}`);
+    const operation: Operation = {
+      client: `final@${node.name}`,
+      node: `${node.name}#${node.boot}`,
+      call: this.#cluster.scheduler.now,
+      body: { kind: "put", key: "key/final", value, ttlMs: undefined },
+      consistency: "linearizable",
+      outcome: "unknown",
+      end: Number.POSITIVE_INFINITY,
+      revision: undefined,
+    };
+    const { engine } = node;
+    const recorded = this.#workload.record(operation, async () => (await engine?.put("key/final", value))?.revision);
+    recorded.then(
+      () => {
+        if (operation.outcome === "ok") done();
+        // Let time pass after an immediate rejection, or the run would never end.
+        else if (this.#cluster.scheduler.now > operation.call) this.#finalWrite(node, done);
+        else this.#cluster.scheduler.after(STEP_MS, () => this.#finalWrite(node, done));
+      },
+      (error: unknown) => this.onRejection(error),
+    );
+  }
+
+  /**
+   * Stops the workload. All members must reach the same applied index, and the watches must receive
+   * the last change.
+   */
+  async #settle(): Promise<void> {
+    this.#workload.stop();
+    this.#leases.stop();
+    const { scheduler } = this.#cluster;
+    await scheduler.advance(this.#plan.workload.timeoutMs + 3_000);
+    const applied = (): readonly number[] => this.#healthy().map((node) => this.#cluster.inside(node)?.appliedIndex ?? 0);
+    // Keys keep expiring for a while, each at its own index.
+    await this.#until("all members apply the same", () => new Set(applied()).size === 1);
+    await scheduler.advance(2_000);
+    await this.#until("all members apply the same", () => new Set(applied()).size === 1);
+    const compared = this.#cluster.observer.compareStates(applied()[0] ?? 0);
+    if (compared < this.#healthy().length) throw new LivenessFailure(`only ${compared} members could be compared`);
+  }
+
+  #check(): void {
+    this.#throwUnexpected();
+    const { model } = this.#cluster.observer;
+    if (model === undefined) return;
+    for (const node of this.#cluster.nodes) this.#checkDamaged(node);
+    this.#rights?.check();
+    checkLinearizability(this.#workload.operations, model);
+    if (this.#plan.isAnswered) this.#checkAnswered();
+    this.#checkCompacted();
+    const { total } = this.#transactions;
+    checkAccounts(model, total);
+    this.#leaseHistory.finish(this.#cluster.scheduler.now);
+    // A failed node delivers nothing more to its watches, which end with it.
+    const serving = new Set(this.#healthy().map(({ name, boot }) => `${name}#${boot}`));
+    for (const watch of this.#workload.watches) {
+      if (!serving.has(watch.node)) watch.isLive = false;
+      checkWatch(watch, model);
+      checkWatchedAccounts(watch, total);
+      const begins = this.#cluster.observer.history.readableFrom(Number.POSITIVE_INFINITY);
+      if ((watch.compactRevision ?? 0) > begins)
+        throw new CheckFailure(
+          "history kept",
+          `${watch.watcher} got COMPACTED with revision ${watch.compactRevision}, but history begins at ${begins}`,
+        );
+    }
+    this.#isCrossChecked = checkKeys(this.#workload.operations, {
+      skip: (key) => SKIPPED.some((prefix) => key.startsWith(prefix)),
+      stepsMax: CROSS_CHECK_STEPS,
+    });
+  }
+
+  /**
+   * All members must respond in time, with two exceptions. A member with a full disk may lag,
+   * delaying its clients. A member whose log has also exhausted its spare space fails; while it is
+   * down and another disk is full, quorum is lost and earlier proposals stall.
+   */
+  #checkAnswered(): void {
+    const { timeoutMs } = this.#plan.workload;
+    const isLate = ({ error, node, call }: Operation): boolean =>
+      (error === "TIMEOUT" || error === "UNAVAILABLE") &&
+      !this.#nemesis.filled.has(node.split("#", 1)[0]!) &&
+      !this.#nemesis.hasSeenFailure(call, call + timeoutMs);
+    const late = this.#workload.operations.find(isLate);
+    if (late !== undefined)
+      throw new CheckFailure("answered", `a call had no answer in time:\n  ${JSON.stringify(late).slice(0, 500)}`);
+  }
+
+  /** No client may be told that history starts later than it does on any member. */
+  #checkCompacted(): void {
+    const { history } = this.#cluster.observer;
+    for (const operation of this.#workload.operations) {
+      const { told, end } = operation;
+      if (told?.code === "COMPACTED" && told.revision > history.readableFrom(end))
+        throw new CheckFailure("history kept", `history begins at ${history.readableFrom(end)}:\n  ${JSON.stringify(operation)}`);
+    }
+  }
+
+  /**
+   * A member that lost its disk after bootstrap must have been rejected. One with corrupted files
+   * must report the corruption, or have found none.
+   */
+  #checkDamaged(node: SimNode): void {
+    const error = node.openingError;
+    if (error !== undefined && !this.#nemesis.corrupted.has(node.name)) throw error;
+    if (error !== undefined && !("code" in error && error.code === "CORRUPT")) throw error;
+  }
+
+  /**
+   * Runs after each event. Throws if a node or a client has reported something that must never
+   * happen.
+   */
+  #throwUnexpected(): void {
+    const [unexpected] = this.#workload.unexpected;
+    const found = this.#rejection ?? unexpected;
+    if (found !== undefined) throw found;
+    for (const node of this.#cluster.nodes) {
+      const state = node.engine?.state;
+      if (state?.kind === "ready" && this.#nemesis.mustBeRefused.has(node.name))
+        throw new CheckFailure("incarnation", `${node.name} was wiped and serves again`);
+      if (state?.kind === "corrupt") throw new CheckFailure("replicas equal", `${node.name} takes its data for wrong`);
+      if (state?.kind !== "failed") continue;
+      const { code } = state.error;
+      if (code === "INTERNAL") throw state.error;
+      if (code === "CORRUPT" && !this.#nemesis.corrupted.has(node.name))
+        throw new CheckFailure("disk", `${node.name}: ${state.error.message}`);
+      if (code === "INCOMPATIBLE" && !this.#nemesis.wiped.has(node.name))
+        throw new CheckFailure("incarnation", `${node.name} was not wiped: ${state.error.message}`);
+    }
+  }
+
+  #states(): string {
+    return this.#cluster.nodes.map((node) => this.#stateOf(node)).join("\n  ");
+  }
+
+  #stateOf(node: SimNode): string {
+    const { engine, openingError, process: running } = node;
+    if (engine === undefined) return `${node.name}: ${openingError?.message ?? (running === undefined ? "down" : "opening")}`;
+    const { raft, machine } = this.#cluster.inside(node) ?? {};
+    if (raft === undefined) return `${node.name}: ${JSON.stringify(engine.state)}`;
+    const { incoming, outgoing } = raft.configuration;
+    const voters = this.#cluster.nodes.filter(({ memberId }) => incoming.includes(memberId)).map(({ name }) => name);
+    const progress = raft.role === "leader" ? ` ${JSON.stringify(raft.progress())}` : "";
+    return (
+      `${node.name}: ${engine.state.kind}, ${raft.role} in term ${raft.term}, log ${raft.firstIndex} to ${raft.lastIndex}, committed ${raft.commitIndex}, ` +
+      `applied ${machine?.appliedIndex}, voters ${voters.join(" ")}${outgoing.length > 0 ? " (joint)" : ""}${progress}`
+    );
+  }
+}
+
+function describe(message: Message): string {
+  const { kind, from: _, to: __, ...fields } = message;
+  const shown =
+    "entries" in fields
+      ? { ...fields, entries: fields.entries.length }
+      : "snapshot" in fields
+        ? { ...fields, snapshot: fields.snapshot.lastIncludedIndex }
+        : fields;
+  return `${kind} ${JSON.stringify(shown)}`;
+}

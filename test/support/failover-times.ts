@@ -1,0 +1,37 @@
+/** Measures how long a cluster of processes takes to serve writes again after a fault. */
+import assert from "node:assert/strict";
+import type { TestNode } from "./orders.ts";
+import type { RecordedClients } from "./recorded-clients.ts";
+
+const ELECTION_TIMEOUT_MS = 1000;
+
+/** Writes through any of the nodes until a write succeeds. Returns the elapsed time. */
+export async function untilService(clients: RecordedClients, nodes: readonly TestNode[], sinceMs: number): Promise<number> {
+  const first = async (node: TestNode): Promise<void> => {
+    for (;;) {
+      const { outcome } = await clients.call(
+        "service",
+        node,
+        { kind: "put", key: "key/service", value: `s${performance.now()}.${node.pid}`, ttlMs: undefined },
+        "linearizable",
+      );
+      if (outcome === "ok") return;
+    }
+  };
+  await Promise.any(nodes.map(first));
+  return performance.now() - sinceMs;
+}
+
+export function judge(what: string, times: readonly number[], report: (line: string) => void): void {
+  const sorted = times.toSorted((a, b) => a - b);
+  const median = sorted[sorted.length >> 1] ?? 0;
+  report(
+    `${what}: median ${median.toFixed(0)} ms, worst ${sorted.at(-1)?.toFixed(0)} ms of ${sorted.length} (${times.map((time) => time.toFixed(0)).join(" ")})`,
+  );
+  const late = times.filter((time) => time > 3 * ELECTION_TIMEOUT_MS);
+  assert.ok(
+    late.length <= Math.ceil(times.length / 20),
+    `${late.length} of ${times.length} took longer than three election timeouts`,
+  );
+  assert.ok((sorted.at(-1) ?? 0) <= 10 * ELECTION_TIMEOUT_MS, "service must return within ten election timeouts");
+}

@@ -1,0 +1,33 @@
+/**
+ * The engine's real worker. It loads the fault-injecting disk worker next to this file.
+ *
+ * The thread has no environment variables, so the process passes it a FaultySetup with
+ * `setEnvironmentData("faulty", setup)`.
+ */
+import { syncBuiltinESMExports } from "node:module";
+import net, { type NetConnectOpts } from "node:net";
+import { getEnvironmentData, workerData } from "node:worker_threads";
+import type { NodeOptions } from "../../../src/node/context/node-options.ts";
+import type { WorkerStart } from "../../../src/node/threads/worker.ts";
+import { addDiskFaults } from "./disk-faults.ts";
+
+export interface FaultySetup {
+  /** Maps each member's listen port to the proxy port that forwards to it. */
+  readonly routes?: Readonly<Record<string, number>>;
+  /** Log size above which the log is compacted. */
+  readonly logBytes?: number;
+}
+
+const { routes = {}, logBytes = 0 } = (getEnvironmentData("faulty") ?? {}) as FaultySetup;
+const shortLog: Partial<NodeOptions> = { snapshotLogBytesMin: logBytes, logSegmentBytes: logBytes / 2 };
+if (logBytes > 0) Object.assign((workerData as WorkerStart).options, shortLog);
+
+const { directory } = (workerData as WorkerStart).options;
+if (directory !== undefined) addDiskFaults(directory);
+
+const { connect } = net;
+net.connect = ((options: NetConnectOpts, onReady?: () => void) =>
+  connect("port" in options ? { ...options, port: routes[options.port] ?? options.port } : options, onReady)) as typeof connect;
+syncBuiltinESMExports();
+
+await import("d-engine/worker");
