@@ -12,6 +12,7 @@ import type { Setting } from "./interruptions.ts";
 import { measure, type Measured } from "./measure.ts";
 import { median } from "./report.ts";
 import type { Members } from "./work.ts";
+import { compiledPath } from "../test/support/paths.ts";
 
 type Loads = Readonly<Record<string, Partial<Parameters<typeof measure>[1]>>>;
 
@@ -58,15 +59,13 @@ export function comparisons(setting: Setting, checkouts: readonly string[]): Rea
 /** Copies the benchmark programs to a directory in which "d-engine" resolves to the checkout. */
 export function homeFor(checkout: string, directoryPrefix: string): string {
   const home = mkdtempSync(directoryPrefix);
-  cpSync(new URL(".", import.meta.url), home, { recursive: true });
+  cpSync(compiledPath("bench"), path.join(home, "bench"), { recursive: true });
+  // The programs' helpers come from this build.
+  for (const name of ["src", "test"]) symlinkSync(compiledPath(name), path.join(home, name));
   mkdirSync(path.join(home, "node_modules"));
   symlinkSync(path.resolve(checkout), path.join(home, "node_modules/d-engine"));
-  writeFileSync(
-    path.join(home, "package.json"),
-    JSON.stringify({ type: "module", imports: { "#process-cluster": "./cluster.js" } }),
-  );
-  writeFileSync(path.join(home, "cluster.js"), `export * from ${JSON.stringify(import.meta.resolve("#process-cluster"))};`);
-  return `${pathToFileURL(home).href}/`;
+  writeFileSync(path.join(home, "package.json"), JSON.stringify({ type: "module" }));
+  return `${pathToFileURL(home).href}/bench/`;
 }
 
 async function compare(

@@ -23,7 +23,6 @@ const layers = {
   server: "host api rpc client errors.ts thread-files.ts version.ts",
   cli: "core core/kv host server api rpc client errors.ts index.ts version.ts",
   testing: "core core/raft core/kv host storage transport node client api remote errors.ts index.ts",
-  "end-to-end": "testing client errors.ts index.ts",
   "errors.ts": "",
   "version.ts": "",
   "thread-files.ts": "errors.ts version.ts",
@@ -172,7 +171,7 @@ function* filesUnder(directory) {
   }
 }
 
-const isTest = (file) => file.endsWith(".test.ts") || /\/(?:test|bench)\//.test(file) || file.startsWith("end-to-end/");
+const isTest = (file) => file.endsWith(".test.ts") || file.includes("/test/");
 const layerOf = (file) => Object.keys(layers).find((layer) => file === layer || file.startsWith(`${layer}/`));
 
 /** Returns the part of the layer that contains the file, or undefined if the layer has no parts. */
@@ -197,6 +196,10 @@ function importsOf(file, text) {
 const problems = [];
 const exporters = new Map();
 const files = [...filesUnder(source)];
+/** Comments may also name files outside src/. */
+const knownFiles = ["src", "test", "bench"].flatMap((top) =>
+  [...filesUnder(path.join(root, top))].map((file) => path.posix.join("src", file)),
+);
 
 for (const file of files) {
   const text = readFileSync(path.join(source, file), "utf8");
@@ -233,7 +236,7 @@ for (const file of files) {
   }
   for (const [, comment] of text.matchAll(/^\s*(?:\/?\*+|\/\/)(.*)$/gm)) {
     for (const [, name] of comment.matchAll(/(?<![\w@/.-])((?:[\w-]+\/)*[\w.-]*\w\.ts)\b/g)) {
-      if (!files.some((each) => each === name || each.endsWith(`/${name}`) || `src/${each}` === name)) {
+      if (!knownFiles.some((each) => each === name || each.endsWith(`/${name}`))) {
         problems.push(`src/${file}: a comment names ${name}, which does not exist`);
       }
     }

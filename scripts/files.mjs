@@ -14,11 +14,15 @@ import { fileURLToPath } from "node:url";
 const root = fileURLToPath(new URL("..", import.meta.url));
 const word = process.argv[2]?.toLowerCase() ?? "";
 
-const files = readdirSync(path.join(root, "src"), { recursive: true, encoding: "utf8" })
-  .map((file) => `src/${file.replaceAll("\\", "/")}`)
+const files = ["src", "test", "bench"]
+  .flatMap((top) =>
+    readdirSync(path.join(root, top), { recursive: true, encoding: "utf8" }).map(
+      (file) => `${top}/${file.replaceAll("\\", "/")}`,
+    ),
+  )
   .filter((file) => file.endsWith(".ts") && !file.endsWith(".test.ts") && !file.includes("/test/"));
 
-for (const file of files.toSorted()) {
+for (const file of files.toSorted((a, b) => (a < b ? -1 : 1))) {
   const text = readFileSync(path.join(root, file), "utf8");
   const comment = /\/\*\*(.*?)\*\//s.exec(text)?.[1] ?? "";
   const [paragraph] = comment

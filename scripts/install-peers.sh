@@ -13,7 +13,7 @@ set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 root=$PWD
 cache=$root/.peers
-server_peers=$root/src/server/test/peers
+peer_sources=$root/test/interop/peers
 
 # The peers are never debugged or profiled, and they compile faster without DWARF and inlining.
 export GOFLAGS="${GOFLAGS-} -modcacherw -trimpath '-gcflags=all=-dwarf=false -l' -ldflags=-w" GOGC=400
@@ -23,17 +23,17 @@ export GOPATH=$cache/.go GOCACHE=$cache/.go/build CARGO_HOME=$cache/.cargo
 peers="
 tools       apt-get
 etcd-3.4    apt-get
-etcd-3.7    go      $server_peers/etcd
-go-clients  go      $server_peers/go
-grpc-go     go      $root/src/rpc/test/peers/go
+etcd-3.7    go      $peer_sources/etcd
+go-clients  go      $peer_sources/go
+grpc-go     go      $peer_sources/grpc-go
 python      python3
-java        mvn     $server_peers/java
+java        mvn     $peer_sources/java
 h2spec      go
 etcd-3.6    go
-etcd-tests  go      $server_peers/etcd
-robustness  go      $root/src/end-to-end/robustness/driver
-kubernetes  go      $server_peers/kubernetes
-rust        cargo   $server_peers/rust
+etcd-tests  go      $peer_sources/etcd
+robustness  go      $root/test/interop/robustness/driver
+kubernetes  go      $peer_sources/kubernetes
+rust        cargo   $peer_sources/rust
 chromium    apt-get
 proxies     apt-get
 "

@@ -4,16 +4,11 @@ import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { fileURLToPath } from "node:url";
-import { bundle } from "./bundle.mjs";
 
 export const root = path.dirname(path.dirname(fileURLToPath(import.meta.url)));
 
-/** Source and output directories of each project. */
-const outputs = [
-  { sources: "src", output: "dist" },
-  { sources: "examples", output: "examples/dist" },
-  { sources: "bench", output: "bench/dist" },
-];
+/** The compiler mirrors these directories into build/. */
+const SOURCE_DIRECTORIES = ["src", "test", "bench", "examples"];
 
 const say = (text) => process.stderr.write(`${text}\n`);
 
@@ -105,36 +100,28 @@ export function* filesUnder(directory) {
  * output is missing, also removes the build info to force the compiler to emit it again.
  */
 function removeStale() {
-  for (const { sources, output } of outputs) {
-    const isMissing = [...filesUnder(path.join(root, sources))].some((file) => {
-      const relative = path.relative(path.join(root, sources), file);
-      if (!file.endsWith(".ts") || file.endsWith(".d.ts") || relative.startsWith("dist")) return false;
-      return !existsSync(path.join(root, output, `${relative.slice(0, -3)}.js`));
-    });
-    if (isMissing) {
-      for (const file of filesUnder(path.join(root, output))) if (file.endsWith(".tsbuildinfo")) rmSync(file, { force: true });
-    }
-    for (const file of filesUnder(path.join(root, output))) {
-      const relative = path.relative(path.join(root, output), file);
-      // Written by the build. The server also keeps its cache there.
-      if (relative.startsWith(`serve${path.sep}`)) continue;
-      const [, stem, kind] = /^(.*?)(?:\.d)?\.([cm]?)[jt]s(?:\.map)?$/.exec(relative) ?? [];
-      if (stem !== undefined && !existsSync(path.join(root, sources, `${stem}.${kind}ts`))) rmSync(file, { force: true });
-    }
+  const outputOf = (source) => path.join(root, "build", path.relative(root, source).replace(/ts$/, "js"));
+  if (sourceFiles().some((file) => /\.c?ts$/.test(file) && !existsSync(outputOf(file)))) removeBuildInfo();
+  for (const file of filesUnder(path.join(root, "build"))) {
+    const [, stem, kind] = /^(.*?)(?:\.d)?\.(c?)[jt]s(?:\.map)?$/.exec(path.relative(path.join(root, "build"), file)) ?? [];
+    if (stem !== undefined && !existsSync(path.join(root, `${stem}.${kind}ts`))) rmSync(file, { force: true });
   }
 }
 
-const projects = ["tsconfig.json", "examples/tsconfig.json", "bench/tsconfig.json"];
+function removeBuildInfo() {
+  for (const file of filesUnder(path.join(root, "build"))) if (file.endsWith(".tsbuildinfo")) rmSync(file, { force: true });
+}
+
+const sourceFiles = () => SOURCE_DIRECTORIES.flatMap((name) => [...filesUnder(path.join(root, name))]);
 
 const STAMP_FILE = path.join(root, "node_modules/.cache/d-engine-build-stamp");
 
 /** Returns a hash that changes whenever an input or an output of the build does. */
 function buildStamp() {
   const hash = createHash("sha256");
-  const files = ["src", "examples", "bench", "scripts", "dist"].flatMap((name) => [...filesUnder(path.join(root, name))]);
-  const settings = ["package.json", "package-lock.json", "tsconfig.json", "tsconfig.base.json"];
+  const files = [...SOURCE_DIRECTORIES, "scripts", "build", "dist"].flatMap((name) => [...filesUnder(path.join(root, name))]);
+  const settings = ["package.json", "package-lock.json", "rolldown.config.mjs", "tsconfig.base.json"];
   for (const file of [...files, ...settings.map((name) => path.join(root, name))]) {
-    if (file.startsWith(path.join(root, "dist/serve/cache"))) continue;
     const { size, mtimeMs } = statSync(file, { throwIfNoEntry: false }) ?? {};
     hash.update(`${file} ${size} ${mtimeMs}\n`);
   }
@@ -146,12 +133,10 @@ function buildStamp() {
  * or moved into place afterwards.
  */
 function hasBackdatedSource({ startedMs, endedMs }) {
-  return outputs.some(({ sources, output }) =>
-    [...filesUnder(path.join(root, sources))].some((file) => {
-      const { ctimeMs, mtimeMs } = statSync(file);
-      return ctimeMs > startedMs && mtimeMs <= endedMs && !file.startsWith(path.join(root, output));
-    }),
-  );
+  return sourceFiles().some((file) => {
+    const { ctimeMs, mtimeMs } = statSync(file);
+    return ctimeMs > startedMs && mtimeMs <= endedMs;
+  });
 }
 
 /**
@@ -160,13 +145,16 @@ function hasBackdatedSource({ startedMs, endedMs }) {
  */
 export async function build() {
   const last = readJson(STAMP_FILE) ?? {};
-  const force = hasBackdatedSource(last) ? ["--force"] : [];
-  if (force.length === 0 && last.stamp === buildStamp()) return true;
+  if (hasBackdatedSource(last)) removeBuildInfo();
+  else if (last.stamp === buildStamp()) return true;
   const startedMs = Date.now();
   removeStale();
-  const tsc = [path.join(root, "node_modules/typescript/bin/tsc"), "-b", ...force, ...projects];
+  const tsc = (...args) => problemOf(process.execPath, [path.join(root, "node_modules/typescript/bin/tsc"), ...args]);
+  // Whatever imports the package by name is compiled last, against the declarations that ship.
   const isBuilt =
-    (await step("Compiling", () => problemOf(process.execPath, tsc))) && (await step("Bundling", () => bundle(root)));
+    (await step("Compiling", () => tsc("-b", "src"))) &&
+    (await step("Bundling", () => problemOf(process.execPath, ["scripts/bundle.mjs"]))) &&
+    (await step("Compiling tests and examples", () => tsc("-p", "test")));
   mkdirSync(path.dirname(STAMP_FILE), { recursive: true });
   writeFileSync(STAMP_FILE, JSON.stringify({ stamp: isBuilt ? buildStamp() : undefined, startedMs, endedMs: Date.now() }));
   return isBuilt;

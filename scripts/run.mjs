@@ -10,7 +10,7 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
 
   start [OPTIONS]       a server of its own, its data in ./data: d-engine serve
   demo                  three nodes as processes; the leader is killed; nothing is missing
-  build                 compiles
+  build                 compiles into build/ and bundles the package into dist/
   test TIER [WORD...]   the tests of a tier: quick, integration, simulation, interop or all
   check [NAME...]       static checks: types, lint, layers, format, dead code, package
   sim [ARGUMENTS]       the simulator: --seeds N, --from S, --seed S
@@ -25,13 +25,13 @@ const usage = `usage: node scripts/run.mjs COMMAND [ARGUMENTS]
 /** Commands that just run a compiled program. */
 const programs = {
   start: "dist/cli/main.js",
-  demo: "examples/dist/demo/main.js",
-  sim: "dist/testing/cli.js",
-  chaos: "dist/end-to-end/chaos/main.js",
-  bench: "bench/dist/main.js",
-  "bench:rpc": "dist/rpc/bench/bench.js",
-  "bench:etcd": "dist/server/bench/etcd.js",
-  trials: "dist/server/bench/trials.js",
+  demo: "build/examples/demo/main.js",
+  sim: "build/test/simulation/cli.js",
+  chaos: "build/test/chaos/main.js",
+  bench: "build/bench/main.js",
+  "bench:rpc": "build/bench/rpc/bench.js",
+  "bench:etcd": "build/bench/server/etcd.js",
+  trials: "build/bench/server/trials.js",
 };
 
 async function main(command, args) {

@@ -24,11 +24,12 @@ export function classify(file) {
 /** Returns the test files whose source path contains one of the words, or all of them. */
 export function testFiles(words) {
   const rankOf = (source) => words.findIndex((word) => source.includes(word));
-  return [...filesUnder(path.join(root, "src"))]
+  return ["src", "test"]
+    .flatMap((directory) => [...filesUnder(path.join(root, directory))])
     .map((file) => path.relative(root, file).replaceAll(path.sep, "/"))
     .filter((source) => source.endsWith(".test.ts") && (words.length === 0 || words.some((word) => source.includes(word))))
     .toSorted((a, b) => rankOf(a) - rankOf(b) || (a < b ? -1 : 1))
-    .map((source) => ({ source, compiled: path.join(root, source.replace(/^src(.*)ts$/, "dist$1js")), ...classify(source) }));
+    .map((source) => ({ source, compiled: path.join(root, "build", source.replace(/ts$/, "js")), ...classify(source) }));
 }
 
 /**

@@ -56,6 +56,6 @@ jobs:
           path: |
             .peers/*
             !.peers/.*
-          key: peers-${{ hashFiles('scripts/install-peers.sh', 'src/**/test/peers/**') }}
+          key: peers-${{ hashFiles('scripts/install-peers.sh', 'test/interop/peers/**', 'test/interop/robustness/driver/**') }}
           restore-keys: peers-
       - run: npm run ${{ matrix.script }}

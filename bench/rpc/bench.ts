@@ -4,7 +4,7 @@
  * installed, and from our client otherwise. The servers alternate within each round, and the result
  * is the median of the per-round ratios.
  *
- *   node dist/rpc/bench/bench.js [rounds] [seconds per measurement]
+ *   node build/bench/rpc/bench.js [rounds] [seconds per measurement]
  */
 import { execFile, fork, spawnSync, type ChildProcess } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";

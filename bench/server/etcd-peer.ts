@@ -6,10 +6,10 @@
 import { spawnSync } from "node:child_process";
 import { cpSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
 import { RpcClient } from "../../src/rpc/index.ts";
 import { Servers } from "../../src/server/test/servers.ts";
 import { isOfLeader, STATUS } from "./etcd-messages.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
 /** One of the servers being compared. */
 export interface Side {
@@ -37,7 +37,7 @@ export function findEtcd(directory: string): Side | undefined {
   const built = path.join(directory, "etcd-peer");
   if (canRun("go", "version")) {
     process.stderr.write("building etcd with Go; the first time, that takes some minutes\n");
-    const cwd = fileURLToPath(new URL("../../../src/server/test/peers/etcd", import.meta.url));
+    const cwd = repoPath("test/interop/peers/etcd");
     spawnSync("go", ["build", "-o", built, "."], { cwd, stdio: ["ignore", "ignore", "inherit"] });
   }
   const program = [built, "etcd"].find((each) => canRun(each));

@@ -10,13 +10,13 @@ import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { syncTimeMs } from "../../src/cli/serving/disk-pace.ts";
 import { median, rowOf, stolenShare, TABLE_HEAD, type Comparison, type Heading, type Rounds } from "./comparison.ts";
 import { canRun, findEtcd, sideOfBuild, versionOf, type Side } from "./etcd-peer.ts";
 import { measureFootprint, warmCache } from "./footprint.ts";
 import { measureLoads } from "./loads.ts";
+import { ROOT, compiledPath } from "../../test/support/paths.ts";
 
 /** Row names for --only. `more` covers additional workloads, which --quick skips. */
 const ROWS = "put1 put3 embedded paced start restart new memory kubernetes puts gets watchers more".split(" ");
@@ -30,20 +30,19 @@ const { values: flags } = parseArgs({
   },
 });
 const { quick, against } = flags;
-const root = fileURLToPath(new URL("../../..", import.meta.url));
 const wanted = flags.only?.split(",") ?? ROWS.filter((row) => !quick || row !== "more");
 const print = (line: string): void => void process.stdout.write(`${line}\n`);
 
 /** The embedded rows consume the package as an application would, so their program is in bench/. */
 function measureEmbedded({ directory, report }: Comparison): void {
-  const args = [path.join(root, "bench/dist/lone-writes.js"), JSON.stringify({ directory, quick, against })];
+  const args = [compiledPath("bench/lone-writes.ts"), JSON.stringify({ directory, quick, against })];
   const output = execFileSync(process.execPath, args, { encoding: "utf8", stdio: ["ignore", "pipe", "inherit"] });
   for (const { heading, rounds } of JSON.parse(output) as readonly { heading: Heading; rounds: Rounds }[])
     report(heading, rounds);
 }
 
 async function compare(directory: string, etcd: Side): Promise<void> {
-  const builds = [...(against === undefined ? [] : [sideOfBuild("before", against)]), sideOfBuild("this", root)];
+  const builds = [...(against === undefined ? [] : [sideOfBuild("before", against)]), sideOfBuild("this", ROOT)];
   const results: unknown[] = [];
   const takeStolen = stolenShare();
   let stolen = { share: 0, atMs: 0 };

@@ -2,9 +2,9 @@
 import { spawnSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
 import { Program } from "../../src/cli/test/processes.ts";
 import type { TrialProduct } from "./trial-cluster.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
 /** Our server. */
 export const ours: TrialProduct = (context, addresses, directories) => {
@@ -24,7 +24,7 @@ export const ours: TrialProduct = (context, addresses, directories) => {
  * is configured with only the member list and its own directories.
  */
 export function compileRust(): TrialProduct | undefined {
-  const crate = fileURLToPath(new URL("../../../src/server/bench/rust/", import.meta.url));
+  const crate = repoPath("bench/server/rust");
   const target = path.join(crate, "target");
   const { status } = spawnSync("cargo", ["build", "--release", "--locked", "--target-dir", target], {
     cwd: crate,

@@ -3,7 +3,7 @@
  * operator, who connects from outside, and as their customers. One replica is killed in the middle
  * of the sale.
  *
- *   npm run build && node examples/dist/service/main.js
+ *   npm run build && node build/examples/service/main.js
  */
 import { fork, type ChildProcess } from "node:child_process";
 import { once } from "node:events";

@@ -4,13 +4,11 @@ import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { freePorts, isPortFree } from "../host/node-free-ports.ts";
 import { EXIT } from "./exit.ts";
 import { Program, startServer } from "./test/processes.ts";
 import { run } from "./test/world.ts";
-
-const MAIN = fileURLToPath(new URL("main.js", import.meta.url));
+import { CLI } from "../../test/support/paths.ts";
 
 test("the CLI exits cleanly if its reader closes the pipe: get --all | head -1", { timeout: 60_000 }, async (context) => {
   const { address } = await startServer(context);
@@ -19,9 +17,9 @@ test("the CLI exits cleanly if its reader closes the pipe: get --all | head -1",
     // oxlint-disable-next-line no-await-in-loop -- few, and in order
     await run(["put", `k${i}`, value, "--endpoints", address]);
   const script = `"$0" "$1" get --all --endpoints ${address} | head -1; echo "codes \${PIPESTATUS[0]}"`;
-  const piped = spawnSync("bash", ["-c", script, process.execPath, MAIN], { encoding: "utf8", timeout: 30_000 });
+  const piped = spawnSync("bash", ["-c", script, process.execPath, CLI], { encoding: "utf8", timeout: 30_000 });
   assert.deepEqual([piped.stdout, piped.stderr], ["k0\ncodes 0\n", ""]);
-  const full = spawnSync("bash", ["-c", `"$0" "$1" get --all --endpoints ${address} > /dev/full`, process.execPath, MAIN], {
+  const full = spawnSync("bash", ["-c", `"$0" "$1" get --all --endpoints ${address} > /dev/full`, process.execPath, CLI], {
     encoding: "utf8",
     timeout: 30_000,
   });

@@ -7,12 +7,10 @@ import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
 import { EXIT } from "./exit.ts";
 import { temporaryDirectory } from "./test/processes.ts";
 import { run } from "./test/world.ts";
-
-const ROOT = fileURLToPath(new URL("../..", import.meta.url));
+import { ROOT } from "../../test/support/paths.ts";
 
 interface Started {
   readonly pid: number;

@@ -1,12 +1,16 @@
 #!/usr/bin/env node
 /**
- * The CLI's entry point. The server starts from a single prebuilt script, which takes far less CPU
- * time to load than its modules, so this file imports nothing until it knows the command.
+ * The CLI's entry point. Everything else is imported dynamically, so that it loads after the compile
+ * cache is enabled, and so that `serve` does not load the other commands.
  */
+import { enableCompileCache } from "./compile-cache.ts";
+
+enableCompileCache();
 const args = process.argv.slice(2);
 const [first = ""] = args;
 if (first === "serve" || (first.startsWith("-") && (await import("./config/etcd-command-line.ts")).isEtcdsCommandLine(first))) {
-  await import(new URL("../serve.mjs", import.meta.url).href);
+  const { serveMain } = await import("./serving/serve-main.ts");
+  await serveMain(args);
 } else {
   const [{ runInProcess }, { runProgram }] = await Promise.all([import("./process-world.ts"), import("./program.ts")]);
   await runInProcess((world) => runProgram(args, world));

@@ -4,7 +4,6 @@ import { spawnSync } from "node:child_process";
 import path from "node:path";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 import { Servers } from "../server/test/servers.ts";
 import { ETCDS } from "../server/test/wire.ts";
 import { EXIT } from "./exit.ts";
@@ -12,6 +11,7 @@ import { Remote } from "./remote.ts";
 import { Program, temporaryDirectory } from "./test/processes.ts";
 import { askerOf, QUICK_AUTH, startCommand } from "./test/auth-commands.ts";
 import { run } from "./test/world.ts";
+import { CLI } from "../../test/support/paths.ts";
 
 const PROGRAMS = ["ours", ...ETCDS.filter(({ version }) => version === "3.7").map(({ program }) => program)];
 /** util-linux's `script` runs a program in a pseudoterminal. */
@@ -91,7 +91,7 @@ for (const program of PROGRAMS) {
     });
 
     await context.test("a password typed at a terminal is not echoed", { skip: NO_TERMINAL }, async () => {
-      const main = fileURLToPath(new URL("main.js", import.meta.url));
+      const main = CLI;
       const command = `"${process.execPath}" "${main}" get app/k --user alice --endpoints ${address}`;
       const typed = new Program(context, ["-qec", command, "/dev/null"], { command: ["script"] });
       await typed.said(/password of alice:/);

@@ -11,6 +11,7 @@ import { VERSION } from "../version.ts";
 import { overview } from "./program.ts";
 import { assertGolden } from "./test/golden.ts";
 import { run } from "./test/world.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
 const block = (text: string): string => `\`\`\`text\n${text.trimEnd()}\n\`\`\`\n`;
 
@@ -132,7 +133,7 @@ test("a missing or unknown command prints nothing to stdout, and the error sugge
 });
 
 test("version prints the package version and the etcd API version", async () => {
-  const manifest = JSON.parse(readFileSync(new URL("../../package.json", import.meta.url), "utf8")) as {
+  const manifest = JSON.parse(readFileSync(repoPath("package.json"), "utf8")) as {
     readonly version: string;
   };
   assert.equal(VERSION, manifest.version);

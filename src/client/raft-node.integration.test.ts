@@ -13,11 +13,12 @@ import { openEngine } from "./opening/open-engine.ts";
 import { openRaftNode } from "./opening/open-raft-node.ts";
 import type { RaftNode } from "./raft-node.ts";
 import type { LogRecord } from "./settings.ts";
+import { compiledUrl } from "../../test/support/paths.ts";
 
 const directory = mkdtempSync(join(tmpdir(), "d-engine-raft-node-"));
 after(() => rmSync(directory, { recursive: true, force: true }));
 
-const module = new URL("../node/user-machine/test/tally-machine.js", import.meta.url);
+const module = compiledUrl("src/node/user-machine/test/tally-machine.ts");
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const text = (given: Uint8Array): string => new TextDecoder().decode(given);
 const answerOf = ({ answer }: { readonly answer: Uint8Array }): TallyAnswer => JSON.parse(text(answer)) as TallyAnswer;

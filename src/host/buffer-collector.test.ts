@@ -1,21 +1,27 @@
 import assert from "node:assert/strict";
-import { GCProfiler, getHeapStatistics } from "node:v8";
+import { execFileSync } from "node:child_process";
+import { GCProfiler } from "node:v8";
 import { test } from "node:test";
+import { compiledUrl } from "../../test/support/paths.ts";
 import { createBufferCollector } from "./buffer-collector.ts";
 
-test("a thread that discards many large buffers retains few of them", () => {
-  const collect = createBufferCollector(8 << 20)!;
-  const before = getHeapStatistics().external_memory;
-  let most = 0;
-  let last: Uint8Array | undefined;
-  for (let i = 0; i < 2_000; i++) {
-    last = new Uint8Array(100_000);
-    collect();
-    most = Math.max(most, getHeapStatistics().external_memory - before);
-  }
-  // V8 frees some of them slightly later.
-  assert.ok(last !== undefined && most < 32 << 20, `${most} bytes`);
-  assert.equal("gc" in globalThis, false);
+test("in a small process, discarded buffers are collected long before V8's threshold, at no cost in memory", () => {
+  const program = `
+    import { GCProfiler } from "node:v8";
+    import { createBufferCollector } from ${JSON.stringify(compiledUrl("src/host/buffer-collector.ts"))};
+    const collect = createBufferCollector(2 << 20);
+    const profiler = new GCProfiler();
+    profiler.start();
+    for (let i = 0; i < 300; i++) {
+      new Uint8Array(100_000).fill(1);
+      collect();
+    }
+    const full = profiler.stop().statistics.filter(({ gcType }) => gcType === "MarkSweepCompact");
+    console.log(JSON.stringify({ collections: full.length, residentBytes: process.memoryUsage.rss() }));`;
+  const output = execFileSync(process.execPath, ["--max-old-space-size=200", "--input-type=module", "-e", program]);
+  const { collections, residentBytes } = JSON.parse(String(output)) as { collections: number; residentBytes: number };
+  assert.ok(collections >= 5, `${collections} collections`);
+  assert.ok(residentBytes < 150 << 20, `${residentBytes} bytes`);
 });
 
 test("nothing is collected if memory is plentiful", () => {

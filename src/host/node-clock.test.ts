@@ -3,6 +3,7 @@ import { spawnSync } from "node:child_process";
 import { test } from "node:test";
 import { Worker } from "node:worker_threads";
 import { createNodeClock, monotonicOrigin } from "./node-clock.ts";
+import { compiledUrl } from "../../test/support/paths.ts";
 
 test("the monotonic clock never goes back and has sub-millisecond resolution", () => {
   const clock = createNodeClock();
@@ -20,7 +21,7 @@ test("the monotonic clock never goes back and has sub-millisecond resolution", (
 test("all threads of the process share the origin of the monotonic clock", async () => {
   const clock = createNodeClock();
   const before = clock.now();
-  const module = new URL("./node-clock.js", import.meta.url).href;
+  const module = compiledUrl("src/host/node-clock.ts").href;
   const source = `import(${JSON.stringify(module)}).then(({ createNodeClock }) =>
     require("node:worker_threads").parentPort.postMessage(createNodeClock().now()))`;
   const worker = new Worker(source, { eval: true });
@@ -47,7 +48,7 @@ test(
 );
 
 test("all processes on a machine report the same origin for the monotonic clock", () => {
-  const module = new URL("./node-clock.js", import.meta.url).href;
+  const module = compiledUrl("src/host/node-clock.ts").href;
   const source = `import { monotonicOrigin } from ${JSON.stringify(module)}; process.stdout.write(monotonicOrigin());`;
   const { stdout } = spawnSync(process.execPath, ["--input-type=module", "-e", source], { encoding: "utf8" });
   assert.notEqual(stdout, "");

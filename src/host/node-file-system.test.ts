@@ -4,6 +4,7 @@ import { tmpdir } from "node:os";
 import { after, test } from "node:test";
 import { FileError } from "./file-system.ts";
 import { createNodeFileSystem } from "./node-file-system.ts";
+import { compiledUrl } from "../../test/support/paths.ts";
 
 const root = mkdtempSync(`${tmpdir()}/d-engine-files-`);
 after(() => rmSync(root, { recursive: true, force: true }));
@@ -63,7 +64,7 @@ test("all calls also work without syncing", () => {
 });
 
 test("a FileError from another copy of the package is recognized", async () => {
-  const copy = (await import(`${new URL("./file-system.js", import.meta.url).href}?copy`)) as {
+  const copy = (await import(`${compiledUrl("src/host/file-system.ts").href}?copy`)) as {
     readonly FileError: typeof FileError;
   };
   const error = new copy.FileError({ operation: "write", path: "/a", errno: "ENOSPC" });

@@ -18,6 +18,7 @@ import { openInlineNode } from "./threads/inline-port.ts";
 import type { NodeOptions } from "./context/node-options.ts";
 import { createEnvironment } from "./real-environment.ts";
 import { FailingFileSystem, type FileOperation } from "./test/failing-file-system.ts";
+import { compiledUrl } from "../../test/support/paths.ts";
 
 function temporaryDirectory(): string {
   return mkdtempSync(join(tmpdir(), "d-engine-failure-"));
@@ -244,7 +245,7 @@ test(
     const pipe = `${dataDir}.hang`;
     const engine = await Engine.open({
       dataDir,
-      workerUrl: new URL("./test/hanging/worker.js", import.meta.url),
+      workerUrl: compiledUrl("src/node/test/hanging/worker.ts"),
       closeTimeoutMs: 700,
     });
     await engine.put("a", "1");

@@ -2,6 +2,8 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
+import { fileURLToPath } from "node:url";
+import { bundledModules } from "../../test/support/bundles.ts";
 import type { LogRecord } from "../index.ts";
 import { Servers } from "../server/test/servers.ts";
 import { block, connected } from "./test/clients.ts";
@@ -29,7 +31,10 @@ test("d-engine/client loads no node or server, starts a thread only for a lease,
   const hook = `import { writeSync } from "node:fs"; export const load = (url, context, next) => (writeSync(1, url + "\\n"), next(url, context));`;
   const run = (program: string): string => {
     const head = `(await import("node:module")).register(${JSON.stringify(`data:text/javascript,${encodeURIComponent(hook)}`)});`;
-    return execFileSync(process.execPath, ["--input-type=module", "-e", head + program], { encoding: "utf8", timeout: 30_000 });
+    const args = ["--input-type=module", "-e", head + program];
+    const output = execFileSync(process.execPath, args, { encoding: "utf8", timeout: 30_000 });
+    // Replace each loaded chunk with its name and the modules that it contains.
+    return output.replaceAll(/^file:.*$/gm, (url) => [url, ...bundledModules(fileURLToPath(url))].join("\n"));
   };
   const output = run(`
     const { connect } = await import("d-engine/client");
@@ -45,7 +50,7 @@ test("d-engine/client loads no node or server, starts a thread only for a lease,
   assert.match(output, /remote\/routing\/router\.js[^]*threads 0 1/);
   assert.doesNotMatch(
     output,
-    /dist\/(server\/|api\/services|rpc\/grpc\/server|node\/(node\.js|threads)|core\/raft\/raft\.js|.*worker)/,
+    /src\/(server\/|api\/services|rpc\/grpc\/server|node\/(node\.js|threads)|core\/raft\/raft\.js)|dist\/.*worker/,
   );
-  assert.doesNotMatch(run(`await import("d-engine");`), /dist\/(rpc|api|remote\/(?!connect\.js))/);
+  assert.doesNotMatch(run(`await import("d-engine");`), /src\/(rpc|api|remote\/(?!connect\.js))/);
 });

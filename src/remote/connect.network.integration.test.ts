@@ -12,6 +12,7 @@ import { serve } from "../server/serve.ts";
 import { startServed } from "../server/test/wire.ts";
 import { connectOverNetwork } from "./network-client.ts";
 import { connected, relayed } from "./test/clients.ts";
+import { compiledUrl } from "../../test/support/paths.ts";
 
 const INLINE = { thread: "inline" } as const;
 const PATIENT = { timeoutMs: 30_000, connectTimeoutMs: 20_000, silenceMsMax: 60_000 };
@@ -73,7 +74,7 @@ test("with waitForServerMs, connect() waits for a server that starts later, unti
 test("after unref(), calls in flight keep the process alive, and watches, leases and token timers do not", async (context) => {
   const { address, engine } = await startServed(context, {}, INLINE);
   const script = `
-    const { connect } = await import(${JSON.stringify(new URL("./index.js", import.meta.url).href)});
+    const { connect } = await import(${JSON.stringify(compiledUrl("src/remote/index.ts").href)});
     const options = { endpoints: [${JSON.stringify(address)}], ...${JSON.stringify(PATIENT)}, auth: { token: () => "t" } };
     for (const protocol of ["auto", "etcd"]) {
       const client = (await connect({ ...options, protocol })).unref();
@@ -97,7 +98,7 @@ test("after unref(), a pending watch.ready() or campaign() keeps the process ali
   const { address, engine } = await startServed(context, {}, INLINE);
   const leadership = await engine.election("e").campaign({ ttlMs: 600_000 });
   const script = `
-    const { connect } = await import(${JSON.stringify(new URL("./index.js", import.meta.url).href)});
+    const { connect } = await import(${JSON.stringify(compiledUrl("src/remote/index.ts").href)});
     const client = (await connect({ endpoints: [${JSON.stringify(address)}], ...${JSON.stringify({ ...PATIENT, ...INLINE })} })).unref();
     await client.namespace("app/").watch("k").ready();
     // This timer fires only if something else keeps the process alive.

@@ -9,8 +9,9 @@ import { freePorts } from "../host/node-free-ports.ts";
 import type { Client, ConnectOptions } from "../index.ts";
 import { startServed } from "../server/test/wire.ts";
 import { batchesOf, connected } from "./test/clients.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
-const PAGE = readFileSync(new URL("../../docs/proxies.md", import.meta.url), "utf8");
+const PAGE = readFileSync(repoPath("docs/proxies.md"), "utf8");
 const PATIENT = { timeoutMs: 60_000, connectTimeoutMs: 20_000, silenceMsMax: 60_000, waitForServerMs: 60_000 };
 
 interface Proxy {

@@ -59,7 +59,7 @@ const CANARIES = {
 
 for (const [name, canary] of Object.entries(CANARIES)) {
   test(`detects the mutant: ${name}`, async (context) => {
-    const built = await buildSimulator<typeof simulate>([canary], "remote/test/counting-simulation.ts");
+    const built = await buildSimulator<typeof simulate>([canary], "src/remote/test/counting-simulation.ts");
     context.after(() => built.close());
     await assert.rejects(built.simulate(1), canary.found);
   });

@@ -3,13 +3,14 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { transformSync } from "esbuild";
+import { compiledUrl, repoPath } from "../../test/support/paths.ts";
 
 test("the index's example runs", async () => {
-  const source = readFileSync(new URL("../../src/rpc/index.ts", import.meta.url), "utf8");
+  const source = readFileSync(repoPath("src/rpc/index.ts"), "utf8");
   const lines = source.slice(0, source.indexOf("*/")).split("\n");
   const code = lines.filter((line) => line.startsWith(" *     ")).map((line) => line.slice(7));
   assert.ok(code.length > 10);
-  const index = new URL("./index.js", import.meta.url).href;
+  const index = compiledUrl("src/rpc/index.ts").href;
   const program = [
     `import { RpcClient, RpcError, RpcServer, GrpcStatus } from ${JSON.stringify(index)};`,
     'import { once } from "node:events";',

@@ -10,8 +10,9 @@ import path from "node:path";
 import { test } from "node:test";
 import { ASKED_FOR, METRICS_ROWS, namesIn } from "./test/etcd-metrics.ts";
 import { bytes, startServed } from "./test/wire.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
-const DOCUMENT = new URL("../../docs/compatibility.md", import.meta.url);
+const DOCUMENT = repoPath("docs/compatibility.md");
 const BEGIN = "<!-- metrics: written by src/server/metrics.integration.test.ts -->\n";
 const END = "<!-- end of metrics -->";
 

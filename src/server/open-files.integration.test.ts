@@ -11,9 +11,9 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
 import { setTimeout } from "node:timers/promises";
 import { until } from "../host/test/until.ts";
+import { compiledPath } from "../../test/support/paths.ts";
 
 const FILES_MAX = 256;
 const skip = process.platform === "win32" ? "there is no ulimit" : false;
@@ -21,7 +21,7 @@ const skip = process.platform === "win32" ? "there is no ulimit" : false;
 /** Starts the application and stops it when the test ends. */
 async function start(context: TestContext): Promise<{ readonly address: string; ask(order: string): Promise<string> }> {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-files-"));
-  const program = fileURLToPath(new URL("test/few-files-application.js", import.meta.url));
+  const program = compiledPath("src/server/test/few-files-application.ts");
   const command = `ulimit -n ${FILES_MAX} && exec "$0" "$1" "$2"`;
   const child = spawn("sh", ["-c", command, process.execPath, program, path.join(directory, "data")], {
     stdio: ["pipe", "pipe", "inherit"],

@@ -8,16 +8,16 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { describe } from "node:test";
-import { fileURLToPath } from "node:url";
 import { Etcd3, EtcdAuthenticationFailedError, EtcdLockFailedError, EtcdPermissionDeniedError } from "etcd3";
 import { Program } from "../cli/test/processes.ts";
 import { passwordOf, READ, READ_WRITE } from "./test/auth/accounts.ts";
 import { runScenesAgainst, scene, type Scene, type StartScene } from "./test/auth/scene.ts";
 import { call } from "./test/auth/ways.ts";
 import { comparable, etcdctl } from "./test/etcdctl.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
 const { ETCD_GO_CLIENT, ETCD_JAVA_CLASS_PATH, ETCD_PYTHON, NEWEST_ETCDCTL } = process.env;
-const PYTHON_CLIENT = fileURLToPath(new URL("../../src/server/test/peers/python/client.py", import.meta.url));
+const PYTHON_CLIENT = repoPath("test/interop/peers/python/client.py");
 
 /**
  * The user app has its own prefix, the prefix of Python's locks, and the role news for reading the

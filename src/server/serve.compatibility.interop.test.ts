@@ -12,8 +12,9 @@ import { ROWS, type Row } from "./test/compatibility-rows.ts";
 import { methodRows } from "../api/schema/services.ts";
 import { startEtcd } from "./test/servers.ts";
 import { isInstalled, startServed, WireClient } from "./test/wire.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
-const DOCUMENT = new URL("../../docs/compatibility.md", import.meta.url);
+const DOCUMENT = repoPath("docs/compatibility.md");
 const BEGIN = "<!-- matrix: written by src/server/serve.compatibility.interop.test.ts -->\n";
 const END = "<!-- end of matrix -->";
 /** The matrix is generated against this version. */

@@ -8,16 +8,15 @@ import assert from "node:assert/strict";
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { Program, temporaryDirectory } from "../cli/test/processes.ts";
+import { CLI, repoPath } from "../../test/support/paths.ts";
 
 const { ETCD_AUTH_TESTS: MODULE, NEWEST_ETCDCTL, D_ENGINE_ETCD_TESTS: PATTERN } = process.env;
-const MAIN = fileURLToPath(new URL("../cli/main.js", import.meta.url));
 /** The tests ask for the version, to choose the names of flags. The variables select etcd's defaults. Cheap hashes save time. */
 const SCRIPT = `#!/bin/sh
 if [ "$1" = --version ]; then echo "etcd Version: 3.7.0"; exit; fi
 export D_ENGINE_LOG_FORMAT=json D_ENGINE_AUTO_COMPACTION_RETENTION=0
-exec "${process.execPath}" "${MAIN}" serve --bcrypt-cost 4 "$@"
+exec "${process.execPath}" "${CLI}" serve --bcrypt-cost 4 "$@"
 `;
 
 const MINUTES = PATTERN === undefined ? 9 : 19;
@@ -26,7 +25,7 @@ const WANTED = { common: PATTERN ?? "Auth|^TestUser|Role", e2e: PATTERN ?? "Auth
 
 /** Returns the tests in the documented table of failures, as patterns for -test.skip. */
 function knownFailures(): readonly string[] {
-  const page = readFileSync(new URL("../../docs/compatibility.md", import.meta.url), "utf8");
+  const page = readFileSync(repoPath("docs/compatibility.md"), "utf8");
   const cells = page.match(/^\| `Test[^|]*/gm) ?? [];
   assert.notEqual(cells.length, 0);
   return cells

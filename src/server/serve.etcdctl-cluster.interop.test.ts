@@ -8,13 +8,12 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { Servers } from "./test/servers.ts";
 import { etcdctl } from "./test/etcdctl.ts";
 import { isInstalled } from "./test/wire.ts";
+import { CLI } from "../../test/support/paths.ts";
 
 const SKIP = isInstalled("etcdctl") ? false : "there is no etcdctl on this machine";
-const MAIN = fileURLToPath(new URL("../cli/main.js", import.meta.url));
 
 void test("operator commands work against three members of this server", { skip: SKIP, timeout: 90_000 }, async (context) => {
   const directory = await mkdtemp(path.join(tmpdir(), "etcdctl-"));
@@ -62,7 +61,7 @@ void test("operator commands work against three members of this server", { skip:
   const file = path.join(directory, "backup");
   await runAt(asked, "snapshot", "save", file);
   const program = (...args: readonly string[]): string => {
-    const { status, stdout, stderr } = spawnSync(process.execPath, [MAIN, ...args], {
+    const { status, stdout, stderr } = spawnSync(process.execPath, [CLI, ...args], {
       encoding: "utf8",
       env: { PATH: process.env["PATH"] },
     });

@@ -6,11 +6,11 @@
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { credentials, loadPackageDefinition, Metadata, type ClientDuplexStream, type ServiceError } from "@grpc/grpc-js";
 import { startServed, type Ending } from "./test/wire.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
-const PROTOS = fileURLToPath(new URL("../../src/api/proto/", import.meta.url));
+const PROTOS = repoPath("src/api/proto");
 
 type Reply = Readonly<Record<string, any>>;
 type Unary = (request: object, metadata: Metadata, callback: (error: ServiceError | null, reply: Reply) => void) => void;

@@ -5,8 +5,8 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { buildEdited } from "../../test/simulation/mutants/canary-bundle.ts";
+import { compiledPath } from "../../test/support/paths.ts";
 
 const rounds = Number(process.env["SERVER_FUZZ_ROUNDS"] ?? 15);
 const firstSeed = Number(process.env["SERVER_FUZZ_SEED"] ?? 1);
@@ -21,7 +21,7 @@ async function runAttacked(program: string): Promise<{ readonly code: number | n
 }
 
 test("no client crashes the serving application or leaks a watch", { timeout: 300_000 }, async () => {
-  const { code, said } = await runAttacked(fileURLToPath(new URL("test/attacked-application.js", import.meta.url)));
+  const { code, said } = await runAttacked(compiledPath("src/server/test/attacked-application.ts"));
   assert.equal(code, 0, said);
 });
 
@@ -42,7 +42,7 @@ for (const { name, file, find, replace, error } of [
   },
 ]) {
   test(`hostile clients detect the mutant: ${name}`, { timeout: 300_000 }, async () => {
-    const { file: program, close } = await buildEdited([{ file, find, replace }], "server/test/attacked-application.ts");
+    const { file: program, close } = await buildEdited([{ file, find, replace }], "src/server/test/attacked-application.ts");
     try {
       const { code, said } = await runAttacked(program);
       assert.notEqual(code, 0, "the clients must find the planted bug");

@@ -17,6 +17,7 @@ import { CERTIFICATE, KEY } from "../rpc/test/certificate.ts";
 import { serve, type ServeOptions } from "./serve.ts";
 import { bytes, startServed, WireClient } from "./test/wire.ts";
 import { internalsOf } from "../client/opening/engine-internals.ts";
+import { compiledUrl } from "../../test/support/paths.ts";
 
 void test("invalid options are rejected before the server listens", async (context) => {
   const { engine, address } = await startServed(context);
@@ -170,8 +171,8 @@ const NO_PERMISSION = process.allowedNodeEnvironmentFlags.has("--allow-net")
 
 void test("if Node.js denies network access, serve() rejects and the process keeps running", { skip: NO_PERMISSION }, () => {
   const application = `
-    import { Engine } from ${JSON.stringify(new URL("../index.js", import.meta.url).href)};
-    import { serve } from ${JSON.stringify(new URL("serve.js", import.meta.url).href)};
+    import { Engine } from ${JSON.stringify(compiledUrl("src/index.ts").href)};
+    import { serve } from ${JSON.stringify(compiledUrl("src/server/serve.ts").href)};
     const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
     for (const listen of ["127.0.0.1:0", "localhost:0", "0.0.0.0:0", "unix:/tmp/d-engine-forbidden"])
       console.log(await serve(engine, { listen, insecure: true }).catch(({ code }) => code));
@@ -184,8 +185,8 @@ void test("if Node.js denies network access, serve() rejects and the process kee
 
 void test("The error about a forbidden network names --allow-net, which lets serve() listen", { skip: NO_PERMISSION }, () => {
   const application = `
-    import { Engine } from ${JSON.stringify(new URL("../index.js", import.meta.url).href)};
-    import { serve } from ${JSON.stringify(new URL("serve.js", import.meta.url).href)};
+    import { Engine } from ${JSON.stringify(compiledUrl("src/index.ts").href)};
+    import { serve } from ${JSON.stringify(compiledUrl("src/server/serve.ts").href)};
     const engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
     console.log(await serve(engine, { listen: "127.0.0.1:0" }).then((server) => server.close().then(() => "served"), String));
     await engine.close();

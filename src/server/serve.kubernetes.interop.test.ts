@@ -7,10 +7,10 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import path from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
+import { CLI } from "../../test/support/paths.ts";
 
 const PROGRAM = process.env["KUBERNETES_STORAGE_TESTS"];
-const SERVER = [process.execPath, fileURLToPath(new URL("../cli/main.js", import.meta.url)), "serve"];
+const SERVER = [process.execPath, CLI, "serve"];
 
 const LEFT_OUT: readonly string[] = [
   // This test expects a new server's first write within 100 ms, which a busy machine can miss

@@ -15,9 +15,9 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { describe, test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { startEtcd } from "./test/servers.ts";
 import { isInstalled, startServed } from "./test/wire.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
 const {
   ETCD_PYTHON: python,
@@ -26,8 +26,8 @@ const {
   ETCD_JAVA_CLASS_PATH: classPath,
 } = process.env;
 const RUST_CLIENT = process.env["D_ENGINE_RUST_CLIENT"];
-const PYTHON_CLIENT = fileURLToPath(new URL("../../src/server/test/peers/python/client.py", import.meta.url));
-const PATRONI_MEMBERS = fileURLToPath(new URL("../../src/server/test/peers/python/patroni_members.py", import.meta.url));
+const PYTHON_CLIENT = repoPath("test/interop/peers/python/client.py");
+const PATRONI_MEMBERS = repoPath("test/interop/peers/python/patroni_members.py");
 const NO_ETCD = !isInstalled("etcd") && "there is no etcd on this machine";
 
 interface Program {

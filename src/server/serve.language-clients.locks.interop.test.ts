@@ -8,12 +8,12 @@ import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { startServed } from "./test/wire.ts";
+import { repoPath } from "../../test/support/paths.ts";
 
 const { ETCD_GO_CLIENT: go, ETCD_PYTHON: python, ETCD_JAVA_CLASS_PATH: classPath } = process.env;
-const PYTHON_CLIENT = fileURLToPath(new URL("../../src/server/test/peers/python/client.py", import.meta.url));
+const PYTHON_CLIENT = repoPath("test/interop/peers/python/client.py");
 /** Must match the number in the programs. */
 const TURNS = 10;
 const RIVALS = [

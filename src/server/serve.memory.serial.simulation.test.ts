@@ -12,13 +12,13 @@ import { connect, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
 import { setTimeout } from "node:timers/promises";
 import { WebSocket } from "ws";
 import { encodeProto } from "../api/codec/message-codec.ts";
 import { BATCH_PREFIX_BYTES } from "../core/batch.ts";
 import { CommandBatch } from "../core/kv/commands/command.ts";
 import { packTxn } from "../core/kv/commands/txn-codec.ts";
+import { compiledPath } from "../../test/support/paths.ts";
 
 const LIMIT_MB = 300;
 const CONNECTIONS = 30;
@@ -31,7 +31,7 @@ const skip = process.platform === "linux" ? false : "the system does not say how
 async function start(context: TestContext, dataDir = "memory:"): Promise<{ readonly address: string; peakMb(): number }> {
   // The young generation takes 48 MB.
   const limit = `--max-old-space-size=${LIMIT_MB - 48}`;
-  const child = spawn(process.execPath, [limit, fileURLToPath(new URL("test/small-application.js", import.meta.url)), dataDir], {
+  const child = spawn(process.execPath, [limit, compiledPath("src/server/test/small-application.ts"), dataDir], {
     stdio: ["ignore", "pipe", "inherit"],
   });
   const closed = once(child, "close");

@@ -21,6 +21,7 @@ import { OPEN_BYTES_MAX, PROTECTED_BYTES_MAX } from "./admission.ts";
 import { ROUTE_REQUESTS } from "./test/auth/every-route.ts";
 import { RPCS, type Call } from "./test/auth/ways.ts";
 import type { Cost } from "./test/measured-server.ts";
+import { compiledUrl } from "../../test/support/paths.ts";
 
 const SOON = { timeout: 300_000 };
 const REQUEST_BYTES_MAX = 256 << 10;
@@ -30,7 +31,7 @@ const AUTHENTICATED_COST_MAX: Cost = { cpuMs: 1_000, allocatedBytes: 32 << 20 };
 const NO_USER = /user name is empty|get a token/;
 const BAD_TOKEN = "aaaaaaaaaaaaaaaa.1";
 
-const child = fork(new URL("test/measured-server.js", import.meta.url), [String(REQUEST_BYTES_MAX)], {
+const child = fork(compiledUrl("src/server/test/measured-server.ts"), [String(REQUEST_BYTES_MAX)], {
   execArgv: ["--expose-gc", "--min-semi-space-size=64", "--max-semi-space-size=64"],
 });
 let server: { readonly address: string; readonly token: string };

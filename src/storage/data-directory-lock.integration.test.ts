@@ -7,6 +7,7 @@ import { after, test } from "node:test";
 import { EngineError } from "../errors.ts";
 import { createNodeRandom } from "../host/node-random.ts";
 import { lockDataDirectory } from "./data-directory-lock.ts";
+import { compiledUrl } from "../../test/support/paths.ts";
 
 const root = mkdtempSync(`${tmpdir()}/d-engine-lock-`);
 after(() => rmSync(root, { recursive: true, force: true }));
@@ -64,8 +65,8 @@ test("a dead process's socket does not keep the directory locked", async () => {
 test("the error names the process that holds the directory, and killing that process unlocks it", async () => {
   const directory = newDirectory();
   const script = `
-    const { lockDataDirectory } = await import(${JSON.stringify(new URL("./data-directory-lock.js", import.meta.url).href)});
-    const { createNodeRandom } = await import(${JSON.stringify(new URL("../host/node-random.js", import.meta.url).href)});
+    const { lockDataDirectory } = await import(${JSON.stringify(compiledUrl("src/storage/data-directory-lock.ts").href)});
+    const { createNodeRandom } = await import(${JSON.stringify(compiledUrl("src/host/node-random.ts").href)});
     await lockDataDirectory(${JSON.stringify(directory)}, createNodeRandom());
     console.log("locked");
     setInterval(() => {}, 1000);`;

@@ -8,6 +8,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { NodeProcess, OrderFailure } from "../support/process-cluster.ts";
 import type { MemberNode, MemberOptions, MemberOrder, MemberStatus, Told, ToldSnapshot } from "./member-orders.ts";
 import type { ChaosNetwork } from "./network.ts";
+import { compiledUrl } from "../support/paths.ts";
 
 /** Polling interval for member status. */
 const LOOK_MS = 200;
@@ -101,7 +102,7 @@ export class ChaosMember {
         ifWiped: "replace",
         history: "forever",
         timeoutMs: CALL_MS,
-        workerUrl: new URL("../faulty/worker.js", import.meta.url),
+        workerUrl: compiledUrl("test/support/faulty/worker.ts"),
       },
       listen: this.clientAddress,
       faulty: { routes: place.routes, logBytes: this.#all.keepsLog === true ? 0 : LOG_BYTES },

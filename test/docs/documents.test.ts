@@ -5,7 +5,8 @@ import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { test } from "node:test";
 import type { ErrorCode } from "d-engine";
-import { DOCUMENTS, ROOT, blocksOf, makeApplication } from "./documents.ts";
+import { DOCUMENTS, blocksOf, makeApplication } from "./documents.ts";
+import { ROOT } from "../support/paths.ts";
 
 const blocks = DOCUMENTS.flatMap(blocksOf);
 

@@ -3,11 +3,9 @@ import assert from "node:assert/strict";
 import { mkdirSync, readFileSync, readdirSync, symlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
 import { transform } from "esbuild";
 import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
-
-export const ROOT: string = fileURLToPath(new URL("../../..", import.meta.url));
+import { ROOT } from "../support/paths.ts";
 
 export const DOCUMENTS: readonly string[] = [
   ...readdirSync(ROOT),

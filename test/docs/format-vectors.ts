@@ -28,7 +28,12 @@ import {
   encodeSnapshotBegin,
   encodeSnapshotChunk,
 } from "../../src/node/frames/peer-frames.ts";
-import { encodeAnnounce, encodeFullDisk, encodeMoveLeader, encodeMoveLeaderAnswer } from "../../src/node/frames/cluster-frames.ts";
+import {
+  encodeAnnounce,
+  encodeFullDisk,
+  encodeMoveLeader,
+  encodeMoveLeaderAnswer,
+} from "../../src/node/frames/cluster-frames.ts";
 import { BackupWriter } from "../../src/storage/backup/writer.ts";
 import { saveIdentity } from "../../src/storage/identity-file.ts";
 import {

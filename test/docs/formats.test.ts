@@ -39,7 +39,12 @@ import {
   decodeSnapshotBegin,
   decodeSnapshotChunk,
 } from "../../src/node/frames/peer-frames.ts";
-import { decodeAnnounce, decodeFullDisk, decodeMoveLeader, decodeMoveLeaderAnswer } from "../../src/node/frames/cluster-frames.ts";
+import {
+  decodeAnnounce,
+  decodeFullDisk,
+  decodeMoveLeader,
+  decodeMoveLeaderAnswer,
+} from "../../src/node/frames/cluster-frames.ts";
 import { loadIdentity } from "../../src/storage/identity-file.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, readGroupHeader, verifyGroup } from "../../src/storage/log/log-format.ts";
 import { LogState, readSegmentHead } from "../../src/storage/log/log-state.ts";
@@ -47,8 +52,9 @@ import { PeerFrameReader } from "../../src/transport/frame.ts";
 import { decodeControl } from "../../src/transport/hello.ts";
 import { decodeRaftMessage } from "../../src/transport/message-codec.ts";
 import { MEMBER_A, MEMBER_B, configuration, formatVectors, messages, segmentHead, snapshotMeta } from "./format-vectors.ts";
+import { repoPath } from "../support/paths.ts";
 
-const page = readFileSync(new URL("../../docs/formats.md", import.meta.url), "utf8");
+const page = readFileSync(repoPath("docs/formats.md"), "utf8");
 const utf8 = new TextEncoder();
 
 /**

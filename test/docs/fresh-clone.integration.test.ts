@@ -11,8 +11,8 @@ import path from "node:path";
 import { test } from "node:test";
 import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { isPortFree } from "../../src/host/node-free-ports.ts";
-import { ROOT } from "./documents.ts";
 import { COMMANDS, FILES, checkReplicas } from "./readme.ts";
+import { ROOT } from "../support/paths.ts";
 
 /** Copies the files that a clone would have if the working tree were committed. */
 function cloneInto(directory: string): void {

@@ -3,10 +3,9 @@ import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
+import { ROOT } from "../support/paths.ts";
 
-const root = fileURLToPath(new URL("../..", import.meta.url));
-const page = readFileSync(join(root, "docs/guarantees.md"), "utf8");
+const page = readFileSync(join(ROOT, "docs/guarantees.md"), "utf8");
 
 interface Proof {
   readonly file: string;
@@ -14,7 +13,7 @@ interface Proof {
 }
 
 const proofsOf = (text: string): readonly Proof[] =>
-  [...text.matchAll(/^\* `(src\/[^`]+)`(?:: (.+))?$/gm)].map((match) => ({ file: match[1]!, name: match[2] }));
+  [...text.matchAll(/^\* `((?:src|test)\/[^`]+)`(?:: (.+))?$/gm)].map((match) => ({ file: match[1]!, name: match[2] }));
 
 /**
  * Returns whether the source contains the test name, as a string or as a template's text before its
@@ -28,8 +27,8 @@ function holds(source: string, name: string): boolean {
 function problems(text: string): readonly string[] {
   const found: string[] = [];
   for (const { file, name } of proofsOf(text)) {
-    if (!existsSync(join(root, file))) found.push(`${file} does not exist`);
-    else if (name !== undefined && !holds(readFileSync(join(root, file), "utf8"), name))
+    if (!existsSync(join(ROOT, file))) found.push(`${file} does not exist`);
+    else if (name !== undefined && !holds(readFileSync(join(ROOT, file), "utf8"), name))
       found.push(`${file} has no test "${name}"`);
   }
   return found;
@@ -52,7 +51,7 @@ test("every guarantee cites tests", () => {
 });
 
 test("every line that looks like a test citation parses as one", () => {
-  const lines = page.split("\n").filter((line) => /^\s*[*-] ?`?src\//.test(line) || line.startsWith("* `"));
+  const lines = page.split("\n").filter((line) => /^\s*[*-] ?`?(?:src|test)\//.test(line) || line.startsWith("* `"));
   assert.equal(lines.length, proofsOf(page).length);
 });
 

@@ -12,8 +12,9 @@ import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { run } from "../../src/cli/test/world.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { until } from "../../src/host/test/until.ts";
+import { repoPath } from "../support/paths.ts";
 
-const page = readFileSync(new URL("../../docs/production.md", import.meta.url), "utf8");
+const page = readFileSync(repoPath("docs/production.md"), "utf8");
 const skip = process.platform === "linux" ? false : "only Linux has 127.0.0.2 without being told to";
 
 /** Returns the first code block in the given language under a heading. */

@@ -9,8 +9,9 @@ import { test } from "node:test";
 import { Program, startServer } from "../../src/cli/test/processes.ts";
 import { freePorts } from "../../src/host/node-free-ports.ts";
 import { VERSION } from "../../src/version.ts";
-import { DOCUMENTS, ROOT, blocksOf, makeApplication, runBlock } from "./documents.ts";
+import { DOCUMENTS, blocksOf, makeApplication, runBlock } from "./documents.ts";
 import { COMMANDS, FILES, checkReplicas } from "./readme.ts";
+import { ROOT } from "../support/paths.ts";
 
 const options = { timeout: 120_000 };
 

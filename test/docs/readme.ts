@@ -2,8 +2,9 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import type { Program } from "../../src/cli/test/processes.ts";
+import { repoPath } from "../support/paths.ts";
 
-const README: string = readFileSync(new URL("../../../README.md", import.meta.url), "utf8");
+const README: string = readFileSync(repoPath("README.md"), "utf8");
 
 export interface ShownCommand {
   readonly command: string;

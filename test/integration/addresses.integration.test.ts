@@ -9,6 +9,7 @@ import { whyNoNamespaces } from "../chaos/namespace-network.ts";
 import { NamespaceRouter, type RoutedMachine } from "../chaos/namespaces.ts";
 import type { Order, TestNode } from "../support/orders.ts";
 import { leaderOf, NodeProcess } from "../support/process-cluster.ts";
+import { compiledUrl } from "../support/paths.ts";
 
 const skip = (await whyNoNamespaces()) ?? false;
 const NAMES = ["n1", "n2", "n3"];
@@ -29,7 +30,7 @@ async function startOn(
     peer: { listen: `${ip}:2380`, advertise: `${name}.test:2380`, insecure: true },
     bootstrap: Object.fromEntries(NAMES.map((each) => [each, `${each}.test:2380`])),
   };
-  const program = new URL("node-process.js", import.meta.url);
+  const program = compiledUrl("test/support/node-process.ts");
   const node = new NodeProcess<Order>(name, { program, args: [JSON.stringify(options)], launcher: namespace.launcher });
   await node.start();
   return node;

@@ -4,7 +4,8 @@ import { readdirSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
-import { examples, root, run } from "./examples.ts";
+import { examples, run } from "./examples.ts";
+import { ROOT } from "../support/paths.ts";
 
 const demo = path.join(examples, "demo/main.js");
 /** The demo stores its files in the system's temporary directory. */
@@ -16,7 +17,7 @@ for (const kind of ["none", "silent"] as const) {
     { timeout: 60_000 },
     async () => {
       const before = leftovers();
-      const { code, output, ms } = await run(demo, [], { kind }, root);
+      const { code, output, ms } = await run(demo, [], { kind }, ROOT);
       assert.match(output, /n\d is dead, after \d+ acknowledged writes/);
       assert.match(output, /n\d took over, in term \d+/);
       assert.match(output, /watch on n\d: put config\/limit = 200/);

@@ -4,7 +4,8 @@ import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
-import { examples, root, run } from "./examples.ts";
+import { examples, run } from "./examples.ts";
+import { ROOT } from "../support/paths.ts";
 
 async function inDirectory(body: (directory: string) => Promise<void>): Promise<void> {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-example-"));
@@ -45,7 +46,7 @@ for (const [name, expected] of Object.entries(said)) {
 
 test("the bundle example builds and runs", { timeout: 60_000 }, async () => {
   await inDirectory(async (directory) => {
-    const built = await run(path.join(examples, "bundle/build.js"), [directory], { kind: "none" }, root);
+    const built = await run(path.join(examples, "bundle/build.js"), [directory], { kind: "none" }, ROOT);
     assert.equal(built.code, 0, built.output);
     const ran = await run(path.join(directory, "application.js"), [], { kind: "none" }, directory);
     assert.equal(ran.output, "bundled: yes\n");
@@ -54,7 +55,7 @@ test("the bundle example builds and runs", { timeout: 60_000 }, async () => {
 });
 
 test("the service sells each seat once even though one of its three replicas is killed", { timeout: 120_000 }, async () => {
-  const { code, output } = await run(path.join(examples, "service/main.js"), [], { kind: "none" }, root);
+  const { code, output } = await run(path.join(examples, "service/main.js"), [], { kind: "none" }, ROOT);
   assert.deepEqual(output.trimEnd().split("\n"), [
     "before the flag is set: the sale is not open",
     ...["sold", "sold", "sold", "too many requests"].map((answer) => `ann asks: ${answer}`),
@@ -89,7 +90,7 @@ test("the demo reads commands from a pipe", { timeout: 60_000 }, async () => {
     "put",
     "quit",
   ];
-  const { code, output } = await run(demo, [], { kind: "lines", text: `${commands.join("\n")}\n` }, root);
+  const { code, output } = await run(demo, [], { kind: "lines", text: `${commands.join("\n")}\n` }, ROOT);
   const expected = [
     /ok, revision 2\n/,
     /a = 1 +\(revision 2, version 1\)\n/,

@@ -1,10 +1,8 @@
 /** Runs the compiled examples. */
 import { spawn } from "node:child_process";
-import path from "node:path";
-import { fileURLToPath } from "node:url";
+import { compiledPath } from "../support/paths.ts";
 
-export const root: string = fileURLToPath(new URL("../../..", import.meta.url));
-export const examples: string = path.join(root, "examples/dist");
+export const examples: string = compiledPath("examples");
 
 interface Ended {
   readonly code: number | null;

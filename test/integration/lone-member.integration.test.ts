@@ -10,12 +10,13 @@ import { test, type TestContext } from "node:test";
 import { setImmediate, setTimeout as sleep } from "node:timers/promises";
 import { Engine, EngineError } from "d-engine";
 import { serve } from "d-engine/server";
+import { compiledUrl } from "../support/paths.ts";
 
 /** Opens an engine and lets it establish that its disk is fast. */
 async function openQuick(context: TestContext): Promise<{ engine: Engine; fault: (order: string) => string; logged: string[] }> {
   const directory = mkdtempSync(path.join(tmpdir(), "d-engine-lone-"));
   const dataDir = path.join(directory, "data");
-  const workerUrl = new URL("faulty/worker.js", import.meta.url);
+  const workerUrl = compiledUrl("test/support/faulty/worker.ts");
   const logged: string[] = [];
   const engine = await Engine.open({ dataDir, workerUrl, log: ({ message }) => void logged.push(message) });
   context.after(async () => {

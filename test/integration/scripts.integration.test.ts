@@ -8,6 +8,7 @@ import { text } from "node:stream/consumers";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { makeDirectory, write } from "../support/toolchain.ts";
+import { repoPath } from "../support/paths.ts";
 
 const options = { skip: process.platform === "win32", timeout: 60_000 };
 
@@ -17,7 +18,7 @@ const options = { skip: process.platform === "win32", timeout: 60_000 };
  */
 function makeProject(start: string): string {
   const directory = makeDirectory();
-  cpSync(new URL("../../scripts", import.meta.url), path.join(directory, "scripts"), { recursive: true });
+  cpSync(repoPath("scripts"), path.join(directory, "scripts"), { recursive: true });
   write(directory, {
     "package.json": JSON.stringify({ scripts: { start: "node start.mjs" } }),
     "start.mjs": `import { install, runNode } from "./scripts/prepare.mjs"; ${start}`,

@@ -6,20 +6,21 @@ import { test, type TestContext } from "node:test";
 import { Program, temporaryDirectory } from "../../src/cli/test/processes.ts";
 import { until } from "../../src/host/test/until.ts";
 import { write } from "../support/toolchain.ts";
+import { repoPath } from "../support/paths.ts";
 
 const options = { skip: process.platform === "win32", timeout: 120_000 };
 
 /** `files` maps the stem of each test file to its code. */
 function createProject(context: TestContext, files: Readonly<Record<string, string>>): string {
   const directory = temporaryDirectory(context);
-  cpSync(new URL("../../scripts", import.meta.url), path.join(directory, "scripts"), { recursive: true });
+  cpSync(repoPath("scripts"), path.join(directory, "scripts"), { recursive: true });
   const run = "node run.mjs";
   write(directory, {
     "package.json": JSON.stringify({ type: "module", scripts: { test: `${run} quick`, "test:simulation": `${run} simulation` } }),
     "run.mjs": `import { test } from "./scripts/test.mjs"; process.exitCode = await test([process.argv[2]], process.argv.slice(3));`,
   });
   for (const [name, code] of Object.entries(files))
-    write(directory, { [`src/${name}.test.ts`]: "", [`dist/${name}.test.js`]: `import { test } from "node:test"; ${code}` });
+    write(directory, { [`src/${name}.test.ts`]: "", [`build/src/${name}.test.js`]: `import { test } from "node:test"; ${code}` });
   return directory;
 }
 

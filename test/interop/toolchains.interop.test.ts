@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { before, test, type TestContext } from "node:test";
 import { install, runNode, write } from "../support/toolchain.ts";
+import { repoPath } from "../support/paths.ts";
 
 /** The directory where the tools are installed. */
 let installed: string | undefined;
@@ -38,10 +39,7 @@ export async function main(): Promise<void> {
 test("the oldest supported TypeScript resolves the types from CommonJS and ES modules", { timeout: 600_000 }, (t) => {
   // docs/api.md and docs/production.md name this version.
   for (const page of ["api", "production"])
-    assert.match(
-      readFileSync(new URL(`../../docs/${page}.md`, import.meta.url), "utf8"),
-      /declarations require\s+TypeScript\s+5\.7\s+or\s+later/,
-    );
+    assert.match(readFileSync(repoPath(`docs/${page}.md`), "utf8"), /declarations require\s+TypeScript\s+5\.7\s+or\s+later/);
   const directory = toolsOrSkip(t);
   if (directory === undefined) return;
   write(directory, { "main.ts": TYPED });

@@ -6,10 +6,8 @@ import assert from "node:assert/strict";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import * as usage from "./api-usage.ts";
-
-const root = fileURLToPath(new URL("../..", import.meta.url));
+import { ROOT } from "../support/paths.ts";
 
 interface EntryPoint {
   readonly source: string;
@@ -223,7 +221,7 @@ for (const [name, { source, values, types }] of Object.entries(ENTRY_POINTS)) {
   });
 
   test(`${name} exports exactly these types`, () => {
-    assert.deepEqual(exportedTypes(readFileSync(join(root, source), "utf8")), types);
+    assert.deepEqual(exportedTypes(readFileSync(join(ROOT, source), "utf8")), types);
   });
 }
 
@@ -233,7 +231,7 @@ test("the build compiles the file that uses the whole API", () => {
 });
 
 test("the package has exactly these entry points", () => {
-  const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as {
+  const manifest = JSON.parse(readFileSync(join(ROOT, "package.json"), "utf8")) as {
     readonly exports: Record<string, string | Record<string, string>>;
   };
   assert.deepEqual(Object.keys(manifest.exports), [
@@ -250,13 +248,13 @@ test("the package has exactly these entry points", () => {
   const files = (target: string | Record<string, string | Record<string, string>>): readonly string[] =>
     typeof target === "string" ? [target] : Object.values(target).flatMap(files);
   assert.deepEqual(
-    files(manifest.exports).filter((file) => !existsSync(join(root, file))),
+    files(manifest.exports).filter((file) => !existsSync(join(ROOT, file))),
     [],
   );
 });
 
 test("every options type is tested with all options undefined", () => {
-  const tested = readFileSync(join(root, "test/integration/undefined-options.integration.test.ts"), "utf8");
+  const tested = readFileSync(join(ROOT, "test/integration/undefined-options.integration.test.ts"), "utf8");
   const types = Object.values(ENTRY_POINTS).flatMap((entry) => entry.types.filter((name) => name.endsWith("Options")));
   assert.deepEqual(
     types.filter((name) => !tested.includes(` Undefined<${name}>`)),
@@ -265,14 +263,14 @@ test("every options type is tested with all options undefined", () => {
 });
 
 test("docs/api.md mentions every exported value and every engine method", () => {
-  const page = readFileSync(join(root, "docs/api.md"), "utf8");
+  const page = readFileSync(join(ROOT, "docs/api.md"), "utf8");
   const spoken = (name: string): boolean => new RegExp(`\\b${name}\\b`).test(page);
   const missing = Object.values(ENTRY_POINTS).flatMap(({ values }) => values.filter((value) => !spoken(value)));
   for (const [file, declaration] of [
     ["src/client/client.ts", "Primitives"],
     ["src/client/engine.ts", "Engine"],
   ] as const) {
-    const text = readFileSync(join(root, file), "utf8");
+    const text = readFileSync(join(ROOT, file), "utf8");
     const body = text.slice(text.indexOf(`export interface ${declaration} `));
     const members = [...body.slice(0, body.indexOf("\n}")).matchAll(/^ {2}(?:readonly )?(\w+)(?:[(:])/gm)].map(
       (match) => match[1]!,
@@ -284,8 +282,8 @@ test("docs/api.md mentions every exported value and every engine method", () => 
 });
 
 test("docs/api.md documents every option of Engine.open", () => {
-  const page = readFileSync(join(root, "docs/api.md"), "utf8");
-  const text = readFileSync(join(root, "src/client/options/engine-options.ts"), "utf8");
+  const page = readFileSync(join(ROOT, "docs/api.md"), "utf8");
+  const text = readFileSync(join(ROOT, "src/client/options/engine-options.ts"), "utf8");
   const options = ["LimitOptions", "EngineOptions"].flatMap((name) => {
     const body = text.slice(text.indexOf(`export interface ${name} `));
     return [...body.slice(0, body.indexOf("\n}")).matchAll(/^ {2}readonly (\w+)\??:/gm)].map((match) => match[1]!);

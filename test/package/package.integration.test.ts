@@ -8,10 +8,9 @@ import { cpSync, mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writ
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after, before, test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { build, type BuildOptions } from "esbuild";
-
-const root = fileURLToPath(new URL("../..", import.meta.url));
+import { VERSION } from "../../src/version.ts";
+import { ROOT } from "../support/paths.ts";
 
 /**
  * Opens an engine with `options`, writes, reads from its own directory, closes, and prints
@@ -78,14 +77,14 @@ interface Packed {
  */
 function pack(places: readonly string[]): readonly Packed[] {
   return JSON.parse(
-    run("npm", ["pack", "--json", "--ignore-scripts", "--pack-destination", directory, ...places], { cwd: root }),
+    run("npm", ["pack", "--json", "--ignore-scripts", "--pack-destination", directory, ...places], { cwd: ROOT }),
   ) as Packed[];
 }
 
 type Lock = Readonly<Record<string, { readonly dev?: boolean; readonly dependencies?: object }>>;
 
 /** Take d-engine's dependencies from the repository's lockfile. */
-const { packages: locked } = JSON.parse(readFileSync(path.join(root, "package-lock.json"), "utf8")) as {
+const { packages: locked } = JSON.parse(readFileSync(path.join(ROOT, "package-lock.json"), "utf8")) as {
   readonly packages: Lock;
 };
 const runtime = Object.keys(locked).filter((place) => place !== "" && locked[place]?.dev !== true);
@@ -102,7 +101,7 @@ before(() => {
     dependencies: { "d-engine": `file:${own.filename}` },
   };
   writeFileSync(path.join(directory, "package.json"), JSON.stringify(manifest));
-  const { dependencies, bin } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8")) as Readonly<
+  const { dependencies, bin } = JSON.parse(readFileSync(path.join(ROOT, "package.json"), "utf8")) as Readonly<
     Record<string, object>
   >;
   const packages = {
@@ -137,7 +136,7 @@ test("the published package contains the library, types and documentation, but n
   const installed = path.join(directory, "node_modules/d-engine");
   const files = readdirSync(installed, { recursive: true, encoding: "utf8" });
   assert.deepEqual(
-    files.filter((file) => /\.test\.|end-to-end|\.node$|binding\.gyp|tsbuildinfo/.test(file)),
+    files.filter((file) => /\.test\.|^(?:build|test|bench)\b|\.node$|binding\.gyp|tsbuildinfo/.test(file)),
     [],
   );
   for (const wanted of [
@@ -146,7 +145,7 @@ test("the published package contains the library, types and documentation, but n
     "CHANGELOG.md",
     "SECURITY.md",
     "dist/index.js",
-    "dist/index.d.ts",
+    "dist/types/index.d.mts",
     "docs/errors.md",
   ])
     assert.ok(files.includes(wanted), `${wanted} is there`);
@@ -258,7 +257,7 @@ test("a bundle with missing or mismatched worker files fails with an actionable 
   for (const name of ["disk-worker.mjs", "worker.mjs"]) {
     const thread = path.join(path.dirname(file), name);
     const text = readFileSync(thread, "utf8");
-    const older = text.replace(/VERSION = "[^"]+"/, 'VERSION = "0.0.1"');
+    const older = text.replaceAll(`"${VERSION}"`, '"0.0.1"');
     assert.notEqual(older, text);
     writeFileSync(thread, older);
     assert.match(failing(), /is that of d-engine 0\.0\.1, and the application has d-engine \d.*anew with each build/);

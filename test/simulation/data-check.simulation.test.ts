@@ -177,7 +177,11 @@ test("members that are repeatedly repaired while others fail lose nothing and up
         this.repair(raft);
       }`,
     },
-    { file: "test/simulation/simulation.ts", find: 'if (state?.kind === "corrupt") throw', replace: "if (Date.now() === 0) throw" },
+    {
+      file: "test/simulation/simulation.ts",
+      find: 'if (state?.kind === "corrupt") throw',
+      replace: "if (Date.now() === 0) throw",
+    },
   ]);
   try {
     // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other

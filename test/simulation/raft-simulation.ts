@@ -64,7 +64,7 @@ export const simulate: SimulateRaft = async (options) => {
 };
 
 class RaftSimulation {
-  readonly #cluster: SimCluster<RaftNode>;
+  readonly #cluster: ObservedCluster<RaftNode>;
   readonly #nemesis: Nemesis<RaftNode>;
   readonly #plan: SwarmPlan;
   readonly #proposals: Proposal[] = [];

@@ -112,7 +112,7 @@ class Front implements SimFront {
 
 /** A client on a machine that never fails. */
 class RemoteClient {
-  readonly #cluster: SimCluster<Front>;
+  readonly #cluster: ObservedCluster<Front>;
   readonly #random: SimRandom;
   readonly #told: Told;
   readonly #fail: (error: Error) => void;
@@ -121,7 +121,7 @@ class RemoteClient {
   readonly #open = new Set<number>();
   isStopped = false;
 
-  constructor(options: { cluster: SimCluster<Front>; random: SimRandom; told: Told; fail: (error: Error) => void }) {
+  constructor(options: { cluster: ObservedCluster<Front>; random: SimRandom; told: Told; fail: (error: Error) => void }) {
     this.#cluster = options.cluster;
     this.#random = options.random;
     this.#told = options.told;
@@ -247,7 +247,7 @@ class RemoteClient {
 }
 
 class SessionSimulation {
-  readonly #cluster: SimCluster<Front>;
+  readonly #cluster: ObservedCluster<Front>;
   readonly #nemesis: Nemesis<Front>;
   readonly #plan: SwarmPlan;
   readonly #told: Told = { increments: 0, retries: 0, repeated: 0 };

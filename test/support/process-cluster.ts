@@ -1,6 +1,6 @@
 /**
  * Runs nodes in separate processes. The demo, the benchmark and the tests use it to start, query
- * and kill them. The package's own programs import it as `#process-cluster`.
+ * and kill them.
  *
  * A program opens its node with serveOrders(), and its parent process sees it as a NodeProcess. A
  * ProcessCluster is a set of these that form a cluster.

@@ -9,8 +9,9 @@
 import { RaftNode } from "d-engine/raft";
 import type { Order } from "./orders.ts";
 import { serveOrders, type Leadership } from "./process-cluster.ts";
+import { compiledUrl } from "./paths.ts";
 
-const stateMachine = { module: new URL("../../examples/dist/bank/machine.js", import.meta.url) };
+const stateMachine = { module: compiledUrl("examples/bank/machine.ts") };
 const options = JSON.parse(process.argv[2] ?? "{}") as { readonly dataDir: string };
 const node = await serveOrders(() => RaftNode.open({ ...options, stateMachine }), carryOut);
 

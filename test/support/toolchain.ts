@@ -8,9 +8,8 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { after } from "node:test";
-import { fileURLToPath } from "node:url";
+import { ROOT } from "./paths.ts";
 
-const root = fileURLToPath(new URL("../../..", import.meta.url));
 const directories: string[] = [];
 after(() => {
   for (const directory of directories) rmSync(directory, { recursive: true, force: true });
@@ -66,7 +65,7 @@ const UNREACHABLE = /ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ECONNRESET|ETIMEDOUT|ENETU
 export function install(tools: readonly string[]): string | undefined {
   const directory = makeDirectory();
   write(directory, { "package.json": JSON.stringify({ name: "application", private: true }) });
-  const packed = run(root, "npm", ["pack", "--ignore-scripts", "--pack-destination", directory]);
+  const packed = run(ROOT, "npm", ["pack", "--ignore-scripts", "--pack-destination", directory]);
   assert.equal(packed.status, 0, packed.output);
   const [tarball = ""] = readdirSync(directory).filter((name) => name.endsWith(".tgz"));
   const patience = ["--fetch-retries=2", "--fetch-retry-mintimeout=1000", "--fetch-retry-maxtimeout=5000"];

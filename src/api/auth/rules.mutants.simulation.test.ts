@@ -48,7 +48,7 @@ const PLANTED: Readonly<Record<string, Edit>> = {
 
 for (const [name, edit] of Object.entries(PLANTED)) {
   test(`the reference model detects the mutant: ${name}`, async (context) => {
-    const built = await buildSimulator<typeof simulate>([edit], "api/auth/test/decisions.ts");
+    const built = await buildSimulator<typeof simulate>([edit], "src/api/auth/test/decisions.ts");
     context.after(built.close);
     assert.throws(() => built.simulate({ seed: 1, decisions: 1_000_000 }), /^Error: a leak/);
   });

@@ -5,7 +5,6 @@
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { createFileRegistry, fromBinary, fromJson, toBinary, toJson, type FileRegistry, create } from "@bufbuild/protobuf";
 import { FileDescriptorProtoSchema, FileDescriptorSetSchema, type FileDescriptorSet } from "@bufbuild/protobuf/wkt";
 import fc from "fast-check";
@@ -16,9 +15,10 @@ import { decodeProto, encodeProto } from "./message-codec.ts";
 import { PROTO_FILES } from "../schema/tables.ts";
 import type { MessageName } from "../schema/messages.ts";
 import { messageArbitrary, SERVED } from "../test/messages.ts";
+import { repoPath } from "../../../test/support/paths.ts";
 
 /** The .proto files are in the source tree. */
-const PROTO_DIRECTORY = fileURLToPath(new URL("../../../src/api/proto/", import.meta.url));
+const PROTO_DIRECTORY = repoPath("src/api/proto");
 
 function registryOf(): FileRegistry {
   const set: FileDescriptorSet = create(FileDescriptorSetSchema, {

@@ -2,10 +2,9 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { Program, temporaryDirectory } from "../test/processes.ts";
+import { CLI } from "../../../test/support/paths.ts";
 
-const MAIN = fileURLToPath(new URL("../main.js", import.meta.url));
 const skip = !/util-linux/.test(String(spawnSync("script", ["--version"]).stdout)) && "a terminal needs script of util-linux";
 const CTRL_D = "\u0004";
 
@@ -15,7 +14,7 @@ for (const isBusy of [false, true]) {
     { skip, timeout: 120_000 },
     async (context) => {
       const TMPDIR = temporaryDirectory(context);
-      const command = `'${process.execPath}' '${MAIN}' dev --nodes 1 --port 0`;
+      const command = `'${process.execPath}' '${CLI}' dev --nodes 1 --port 0`;
       const dev = new Program(context, ["-qec", command, "/dev/null"], { command: ["script"], environment: { TMPDIR } });
       await dev.said(/d-engine> /);
       if (isBusy) {

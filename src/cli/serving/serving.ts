@@ -26,7 +26,6 @@ import { checkPorts } from "./port-check.ts";
 import { createServerLog, type ServerLog } from "./server-log.ts";
 import { inSettings, startError } from "./start-error.ts";
 import { syncTimeMs } from "./disk-pace.ts";
-import { boundYoungGeneration, optimiseLate } from "./v8-tuning.ts";
 
 /**
  * Runs the server from argument parsing to shutdown. Rejects only on errors that occur before the
@@ -125,7 +124,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
       for (const key of ["reason", "otherSays"]) if (typeof fields[key] === "string") translated[key] = inSettings(fields[key]);
       log.write(level, inSettings(message), translated);
     },
-  }).finally(() => optimiseLate(false));
+  });
   const renewing = setInterval(() => {
     withOwnCertificates(settings, true).catch((error: unknown) =>
       log.write("error", "no certificate was made", { reason: String(error) }),
@@ -138,7 +137,6 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
   try {
     server = await startServer(engine, settings.serve);
     metrics = await openMetricsListeners(server, settings);
-    boundYoungGeneration();
     rereadAtHangup(engine, log, world);
     greet(world, log, { engine, settings, dataDir, syncMs, server, metrics: metrics.addresses });
     if (syncMs !== undefined && syncMs > SLOW_SYNC_MS)

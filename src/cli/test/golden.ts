@@ -5,9 +5,7 @@
 import assert from "node:assert/strict";
 import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
-
-const ROOT = fileURLToPath(new URL("../../..", import.meta.url));
+import { ROOT } from "../../../test/support/paths.ts";
 
 /** `file` is relative to the repository root. */
 export function assertGolden(file: string, text: string): void {

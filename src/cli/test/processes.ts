@@ -6,10 +6,9 @@ import { spawn, type ChildProcess } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { fileURLToPath } from "node:url";
 import type { Ending } from "../../server/test/wire.ts";
+import { CLI } from "../../../test/support/paths.ts";
 
-const MAIN = fileURLToPath(new URL("../main.js", import.meta.url));
 const OUTPUT_TIMEOUT_MS = 100_000;
 
 /** Creates a directory that is removed when the test ends. */
@@ -41,7 +40,7 @@ export class Program {
   constructor(context: Ending, args: readonly string[], options: ProgramOptions = {}) {
     // Pass only the required variables, because the developer's environment could contain settings.
     const { PATH = "", HOME = "" } = process.env;
-    const [file = "", ...first] = options.command ?? [process.execPath, MAIN];
+    const [file = "", ...first] = options.command ?? [process.execPath, CLI];
     this.child = spawn(file, [...first, ...args], {
       stdio: "pipe",
       env: { PATH, HOME, TMPDIR: tmpdir(), ...options.environment },

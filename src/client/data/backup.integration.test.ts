@@ -18,6 +18,7 @@ import { pipeline } from "node:stream/promises";
 import { Engine, EngineError, type EngineOptions, type KeyValue, type RestoreOptions } from "../../index.ts";
 import { backupHeaderChecksum } from "../../storage/backup/format.ts";
 import { LocalCluster } from "../../node/test/local-cluster.ts";
+import { repoPath } from "../../../test/support/paths.ts";
 
 const root = mkdtempSync(join(tmpdir(), "d-engine-backup-"));
 let directories = 0;
@@ -438,10 +439,7 @@ test("status() returns the node's state, sizes and alarms", async () => {
     alarms,
     ...rest
   } = await engine.maintenance.status();
-  assert.equal(
-    version,
-    (JSON.parse(readFileSync(new URL("../../../package.json", import.meta.url), "utf8")) as { version: string }).version,
-  );
+  assert.equal(version, (JSON.parse(readFileSync(repoPath("package.json"), "utf8")) as { version: string }).version);
   assert.deepEqual([clusterId, memberId, leader], [engine.clusterId, engine.memberId, engine.memberId]);
   assert.deepEqual([role, keys, dataBytesMax, durable, alarms], ["leader", 2, 1 << 20, true, []]);
   assert.deepEqual([rest.revision, rest.compactRevision], [revision, 1]);

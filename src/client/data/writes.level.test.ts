@@ -11,7 +11,7 @@ const FOUNDED_AT_LEVEL_1 = {
 };
 
 test("until the upgrade to feature level 2 finishes, no increment or user write reaches the log", async (context) => {
-  const { file, close } = await buildEdited([FOUNDED_AT_LEVEL_1], "testing/test-cluster.ts");
+  const { file, close } = await buildEdited([FOUNDED_AT_LEVEL_1], "src/testing/test-cluster.ts");
   context.after(close);
   const built = (await import(pathToFileURL(file).href)) as { readonly createTestCluster: typeof createTestCluster };
   const cluster = await built.createTestCluster({ seed: 1 });

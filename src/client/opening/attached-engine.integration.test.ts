@@ -13,6 +13,7 @@ import { attachEngine, canAttach, createEngineHandle } from "./attached-engine.t
 import type { Watch } from "../watch.ts";
 import type { Engine } from "../engine.ts";
 import { openEngine } from "./open-engine.ts";
+import { compiledUrl } from "../../../test/support/paths.ts";
 
 const ENGINE = { electionTimeoutMs: 100, heartbeatMs: 20 } as const;
 
@@ -160,7 +161,7 @@ test("terminating an attached engine's thread ends its leases, and the node keep
       for await (const batch of watch) parentPort.postMessage(batch.kind);
     `;
     const worker = new Worker(new URL(`data:text/javascript,${encodeURIComponent(source)}`), {
-      workerData: { url: new URL("./attached-engine.js", import.meta.url).href, handle },
+      workerData: { url: compiledUrl("src/client/opening/attached-engine.ts").href, handle },
       transferList: [handle.port],
     });
     await new Promise((resolve, reject) => worker.once("message", resolve).once("error", reject));

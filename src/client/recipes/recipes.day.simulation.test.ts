@@ -58,7 +58,7 @@ const CANARIES: readonly (Edit & { readonly name: string; readonly breaks: DayPr
 
 for (const { name, breaks, ...edit } of CANARIES) {
   test(`the simulated day detects that ${name}`, async (context) => {
-    const built = await buildSimulator<typeof simulate>([edit], "client/recipes/test/day.ts");
+    const built = await buildSimulator<typeof simulate>([edit], "src/client/recipes/test/day.ts");
     context.after(() => built.close());
     const { broken } = await built.simulate({ seed, hours: 2, sought: breaks });
     assert.ok(broken.some(({ promise }) => promise === breaks));

@@ -1,14 +1,14 @@
 /** Runs the loop shown in README.md with three in-memory members. */
 import assert from "node:assert/strict";
-import { existsSync, readFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { ENTRY_HEADER_BYTES, entryPayload, type Entry } from "./entry.ts";
 import type { Message } from "./message.ts";
 import { Raft, type RaftOptions } from "./raft.ts";
 import type { ReadState, Vote } from "./ready.ts";
 import { configurationOfLetters, idOf } from "./test/cluster.ts";
+import { repoPath } from "../../../test/support/paths.ts";
 
 // The loop begins here.
 /** The program around Raft provides these things. */
@@ -168,9 +168,7 @@ test("three members running the loop elect a leader, apply the same commands and
 });
 
 test("README.md shows the loop that this file runs", () => {
-  let root = dirname(fileURLToPath(import.meta.url));
-  while (!existsSync(join(root, "package.json"))) root = dirname(root);
-  const folder = join(root, "src/core/raft");
+  const folder = repoPath("src/core/raft");
   const source = readFileSync(join(folder, "raft.loop.test.ts"), "utf8");
   const loop = source.split("// The loop begins here.\n")[1]!.split("// The loop ends here.\n")[0]!;
   const shown = readFileSync(join(folder, "README.md"), "utf8").split("```ts\n")[1]!.split("```")[0]!;

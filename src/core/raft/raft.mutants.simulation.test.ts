@@ -8,10 +8,11 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:f
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
-import { fileURLToPath, pathToFileURL } from "node:url";
+import { pathToFileURL } from "node:url";
 import type { Raft } from "./raft.ts";
 import { runSchedule } from "./test/schedule.ts";
 import * as stories from "./test/stories.ts";
+import { compiledPath } from "../../../test/support/paths.ts";
 
 const SCHEDULES_MAX = Number(process.env["RAFT_CANARY_SCHEDULES"] ?? 200);
 
@@ -175,7 +176,7 @@ after(() => rmSync(directory, { recursive: true, force: true }));
 /** Copies the shipped modules, applies the replacement and loads the result. */
 async function plant(canary: Canary, name: string): Promise<typeof Raft> {
   const core = join(directory, name);
-  const source = fileURLToPath(new URL("..", import.meta.url));
+  const source = compiledPath("src/core");
   writeFileSync(join(directory, "package.json"), `{ "type": "module" }`);
   cpSync(source, core, { recursive: true, filter: (path) => !path.startsWith(join(source, "kv")) });
   for (const { file, replace, by } of canary.also === undefined ? [canary] : [canary, canary.also]) {

@@ -3,20 +3,13 @@
  * rewrites them with the current output. Review the diff before committing it.
  */
 import assert from "node:assert/strict";
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { dirname, join } from "node:path";
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { runScenario } from "./test/scenario.ts";
+import { repoPath } from "../../../test/support/paths.ts";
 
-/** Locates the scenario files, which exist only in the source tree and not in the build output. */
-function scenarioDirectory(): string {
-  let directory = dirname(fileURLToPath(import.meta.url));
-  while (!existsSync(join(directory, "package.json"))) directory = dirname(directory);
-  return join(directory, "src/core/raft/test/scenarios");
-}
-
-const directory: string = scenarioDirectory();
+const directory = repoPath("src/core/raft/test/scenarios");
 
 for (const name of readdirSync(directory).sort()) {
   if (!name.endsWith(".txt")) continue;

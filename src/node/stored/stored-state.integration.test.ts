@@ -17,8 +17,9 @@ import { openInlineNode } from "../threads/inline-port.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { createEnvironment } from "../real-environment.ts";
 import { FailingFileSystem } from "../test/failing-file-system.ts";
+import { compiledUrl } from "../../../test/support/paths.ts";
 
-const JSON_STORE = new URL("../test/stores/json-store.js", import.meta.url);
+const JSON_STORE = compiledUrl("src/node/test/stores/json-store.ts");
 
 async function within(run: (dataDir: string) => Promise<void>): Promise<void> {
   const directory = mkdtempSync(join(tmpdir(), "d-engine-store-"));

@@ -12,6 +12,7 @@ import type { ListenPlace } from "../listen-addresses.ts";
 import { resolveServeOptions, type ServeOptions } from "../serve-options.ts";
 import { serve } from "../serve.ts";
 import { bytes, WireClient } from "../test/wire.ts";
+import { compiledUrl } from "../../../test/support/paths.ts";
 
 const skip = canSharePort() ? false : "several front ends need Linux and Node 22.12 or later";
 
@@ -161,7 +162,7 @@ void test("a server thread that exits is restarted, and its calls and watches ar
       import { parentPort } from "node:worker_threads";
       parentPort.postMessage({ kind: "log", line: ["warn", "a line of a thread", {}] });
       parentPort.on("message", ({ kind }) => kind === "renew" && process.exit(1));
-      await import(${JSON.stringify(new URL("./front-worker.js", import.meta.url).href)});
+      await import(${JSON.stringify(compiledUrl("src/server/threads/front-worker.ts").href)});
     `)}`,
   );
   const { address, threads } = await openThreads(

@@ -5,6 +5,7 @@ import { MessageChannel, receiveMessageOnPort, Worker } from "node:worker_thread
 import fc from "fast-check";
 import { createChannelMemory, packReply, RequestReceiver, RequestSender, unpackReply, type DiskMessage } from "./disk-channel.ts";
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
+import { compiledUrl } from "../../../test/support/paths.ts";
 
 /** Each buffer is filled with its own number, so that a mix-up is visible. */
 const buffers: Uint8Array[] = [1, 2, 3].map((number) => new Uint8Array(new SharedArrayBuffer(64)).fill(number));
@@ -96,7 +97,10 @@ test("a thread that leaves the futex after each request misses none", async () =
         while (!receiver.leave());
       });
     });`;
-  const worker = new Worker(program, { eval: true, workerData: { memory, url: import.meta.resolve("./disk-channel.js") } });
+  const worker = new Worker(program, {
+    eval: true,
+    workerData: { memory, url: compiledUrl("src/storage/thread/disk-channel.ts").href },
+  });
   const sender = new RequestSender(memory, (message) => worker.postMessage(message, []));
   try {
     for (let id = 1; id <= 1_000; id++) {

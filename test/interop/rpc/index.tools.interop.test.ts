@@ -11,15 +11,15 @@ import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { test, type TestContext } from "node:test";
-import { fileURLToPath } from "node:url";
 import { CERTIFICATE, KEY } from "../../../src/rpc/test/certificate.ts";
 import { CASES } from "./cases.ts";
 import { ours } from "./ours.ts";
 import { grpcMessage } from "../../../src/rpc/test/raw-peer.ts";
 import { ListeningServer } from "../../../src/rpc/test/listening-server.ts";
 import { startServer } from "../../../src/rpc/test/server.ts";
+import { repoPath } from "../../support/paths.ts";
 
-const PYTHON_PEER = fileURLToPath(new URL("../../src/rpc/test/peers/peer.py", import.meta.url));
+const PYTHON_PEER = repoPath("test/interop/peers/python/peer.py");
 
 function works(command: string, ...args: string[]): boolean {
   return spawnSync(command, args, { stdio: "ignore" }).status === 0;

@@ -6,9 +6,10 @@
 import { mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { fileURLToPath, pathToFileURL } from "node:url";
+import { pathToFileURL } from "node:url";
 import { build } from "esbuild";
 import type { SimulationOptions, SimulationResult } from "../simulation.ts";
+import { repoPath } from "../../support/paths.ts";
 
 /** One text replacement in one file, whose path is relative to src/. */
 export interface Edit {
@@ -19,12 +20,11 @@ export interface Edit {
 
 export type Simulate = (options: SimulationOptions) => Promise<SimulationResult>;
 
-/** Resolves correctly both from dist/testing/test, where this code runs, and from src/testing/test. */
-export const SOURCES: string = path.resolve(path.dirname(fileURLToPath(import.meta.url)), "../../../src");
+export const SOURCES: string = repoPath("src");
 
 /**
- * Builds the simulator with the given edits. `source` selects another entry file, which must export
- * a `simulate` function. `close` removes the output.
+ * Builds the simulator with the given edits. `source` selects another entry file, relative to the
+ * repository root, which must export a `simulate` function. `close` removes the output.
  */
 export async function buildSimulator<S = Simulate>(
   edits: readonly Edit[],
@@ -54,7 +54,7 @@ export async function buildEdited(
     const file = path.join(directory, "edited.mjs");
     const left = new Set(edits);
     await build({
-      entryPoints: [path.join(SOURCES, source)],
+      entryPoints: [repoPath(source)],
       outfile: file,
       bundle: true,
       platform: "node",

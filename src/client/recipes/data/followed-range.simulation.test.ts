@@ -14,7 +14,7 @@ test("detects the mutant: a view skips a revision", async (context) => {
     find: "this.#apply(change);",
     replace: "if (++this.steps !== 9) this.#apply(change);",
   };
-  const built = await buildSimulator<typeof simulate>([edit], "client/recipes/data/test/view-simulation.ts");
+  const built = await buildSimulator<typeof simulate>([edit], "src/client/recipes/data/test/view-simulation.ts");
   context.after(built.close);
   await assert.rejects(built.simulate(1), /a view differs from the store/);
 });

@@ -1,6 +1,6 @@
 /** Three simulated members for recipe tests. Time advances only in advance() and wait(). */
 import type { TestContext } from "node:test";
-import type { SimCluster } from "../../../testing/simulated/sim-cluster.ts";
+import { SimCluster } from "../../../testing/simulated/sim-cluster.ts";
 import { WALL_EPOCH_MS } from "../../../testing/simulated/sim-process.ts";
 import type { Engine } from "../../engine.ts";
 

@@ -7,6 +7,7 @@ import { SharedTableReader, type SharedTableGrowth } from "./shared-reader.ts";
 import { createTable, type PackedTable } from "./packed-table.ts";
 import { HISTORY_KEYS, historyKey, isDeletion, valueBytesOf } from "../test/shared-history.ts";
 import type { ReaderInput, ReaderReport } from "../test/shared-history-reader.ts";
+import { compiledUrl } from "../../../../test/support/paths.ts";
 
 const hashSeed = { low: 1, high: 2 };
 
@@ -154,7 +155,7 @@ describe("a reader of a shared table", () => {
       const stop = new SharedArrayBuffer(4);
       const input: ReaderInput = { handle: table.share(), growths: port2, answers: 150_000, stop };
       table.onSharedGrowth((growth) => port1.postMessage(growth));
-      const worker = new Worker(new URL("../test/shared-history-reader.js", import.meta.url), {
+      const worker = new Worker(compiledUrl("src/core/kv/test/shared-history-reader.ts"), {
         workerData: input,
         transferList: [port2],
       });

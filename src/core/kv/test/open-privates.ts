@@ -7,9 +7,7 @@ import { readFile, rm } from "node:fs/promises";
 import path from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { build } from "esbuild";
-
-/** Resolves correctly both from dist/core/kv/test, where this file runs, and from src/core/kv/test. */
-const SOURCES: string = path.resolve(path.dirname(fileURLToPath(import.meta.url)), "../../../../src/core/kv");
+import { repoPath } from "../../../../test/support/paths.ts";
 
 /** These files have public members with clashing names, and no mutant patches them. */
 const LEFT_AS_IT_IS = /\/table\/(?:key-index|packed-table|shared-control)\.ts$/;
@@ -19,7 +17,7 @@ export async function openPrivates(): Promise<typeof import("./opened.ts")> {
   const outfile = path.join(path.dirname(fileURLToPath(import.meta.url)), `opened-${process.pid}.mjs`);
   try {
     await build({
-      entryPoints: [path.join(SOURCES, "test/opened.ts")],
+      entryPoints: [repoPath("src/core/kv/test/opened.ts")],
       outfile,
       bundle: true,
       packages: "external",

@@ -10,8 +10,9 @@ import { Servers, type ServersOptions } from "../servers.ts";
 import { skipWithout } from "../wire.ts";
 import { ServerAccounts } from "./accounts.ts";
 import { Ways, type Call, type ClientTls } from "./ways.ts";
+import { repoPath } from "../../../../test/support/paths.ts";
 
-const DOCUMENT = readFileSync(new URL("../../../../docs/compatibility.md", import.meta.url), "utf8").replaceAll(/\s+/g, " ");
+const DOCUMENT = readFileSync(repoPath("docs/compatibility.md"), "utf8").replaceAll(/\s+/g, " ");
 
 /** One server and its failed expectations, which are all reported at the end. */
 export class Scene extends ServerAccounts {

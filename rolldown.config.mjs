@@ -1,0 +1,77 @@
+// Bundles the compiler's output (build/) into the package (dist/). See
+// docs/decisions/047-bundle-with-rolldown.md.
+import { readFileSync, readdirSync } from "node:fs";
+import path from "node:path";
+import { fileURLToPath } from "node:url";
+
+/** The source of each file in dist/. No other part of the build names a source file. */
+export const ENTRY_POINTS = {
+  /** The `exports` of package.json. */
+  library: {
+    index: "src/index.ts",
+    client: "src/remote/index.ts",
+    raft: "src/raft.ts",
+    server: "src/server/index.ts",
+    storage: "src/storage/index.ts",
+    testing: "src/testing/index.ts",
+  },
+  cli: { "cli/main": "src/cli/main.ts" },
+  workers: {
+    worker: "src/node/threads/worker.ts",
+    "disk-worker": "src/storage/thread/disk-worker.ts",
+    "front-worker": "src/server/threads/front-worker.ts",
+    "lease-worker": "src/remote/lease-worker.ts",
+    "password-worker": "src/client/auth/password-worker.ts",
+  },
+};
+
+/** The module that looks for the worker bundles in its own directory. */
+export const WORKER_LOCATOR = "src/thread-files.ts";
+
+const root = path.dirname(fileURLToPath(import.meta.url));
+const { dependencies } = JSON.parse(readFileSync(path.join(root, "package.json"), "utf8"));
+
+/** Returns the compiler's output for a source file. */
+export const compiled = (source, extension = ".js") => path.join(root, "build", source.replace(/\.ts$/, extension));
+
+const inputOf = (entries) => Object.fromEntries(Object.entries(entries).map(([name, source]) => [name, compiled(source)]));
+
+/** Returns a comment with the licenses of the packages in a chunk, as those licenses require. */
+function licenses({ moduleIds }) {
+  const packages = new Set(moduleIds.flatMap((id) => /^.*[\\/]node_modules[\\/](?:@[^\\/]+[\\/])?[^\\/]+/.exec(id) ?? []));
+  const notices = [...packages].map((directory) => {
+    const file = readdirSync(directory).find((name) => /^licen[sc]e/i.test(name));
+    const text = file === undefined ? "" : readFileSync(path.join(directory, file), "utf8");
+    return `/*\n${path.basename(directory)}\n\n${text.replaceAll("*/", "* /").trim()}\n*/`;
+  });
+  return notices.join("\n");
+}
+
+// Relative to build/, the comment that the bundler puts before each module names its source.
+const common = { cwd: path.join(root, "build"), platform: "node", tsconfig: false };
+const output = { dir: path.join(root, "dist"), comments: false, minify: false };
+// Chunks stay next to the worker bundles, which they locate by relative URL.
+const shared = { ...output, minifyInternalExports: false };
+const external = Object.keys(dependencies);
+
+export default [
+  {
+    ...common,
+    input: inputOf({ ...ENTRY_POINTS.library, ...ENTRY_POINTS.cli }),
+    external,
+    output: { ...shared, format: "esm" },
+  },
+  // For programs that implement their own require(), such as Jest. Node's require() loads the ES modules.
+  {
+    ...common,
+    input: inputOf(ENTRY_POINTS.library),
+    external,
+    output: { ...shared, format: "cjs", strict: true, entryFileNames: "[name].cjs", chunkFileNames: "[name]-[hash].cjs" },
+  },
+  // Each worker is self-contained, because an application's bundler copies it as a single file.
+  ...Object.entries(ENTRY_POINTS.workers).map(([name, source]) => ({
+    ...common,
+    input: { [name]: compiled(source) },
+    output: { ...output, format: "esm", entryFileNames: "[name].mjs", codeSplitting: false, postFooter: licenses },
+  })),
+];

@@ -1,0 +1,39 @@
+/** Checks the contents of the bundles in dist/. */
+import assert from "node:assert/strict";
+import { readFileSync, readdirSync } from "node:fs";
+import { test } from "node:test";
+import { bundledModules } from "../support/bundles.ts";
+import { repoPath } from "../support/paths.ts";
+
+const files = readdirSync(repoPath("dist"), { recursive: true, encoding: "utf8" })
+  .filter((name) => /\.[cm]?js$/.test(name))
+  .map((name) => repoPath(`dist/${name}`));
+
+const filesMatching = (pattern: RegExp): readonly string[] => files.filter((file) => pattern.test(readFileSync(file, "utf8")));
+
+test("nothing in the package changes a V8 flag or caches code by itself", () => {
+  assert.notDeepEqual(filesMatching(/"node:v8"/), []);
+  assert.deepEqual(filesMatching(/setFlagsFromString|createCachedData/), []);
+});
+
+test("only the CLI enables the compile cache", () => {
+  assert.deepEqual(filesMatching(/enableCompileCache/), [repoPath("dist/cli/main.js")]);
+});
+
+test("the entry points of each module format share their code", () => {
+  for (const extension of [".js", ".cjs"]) {
+    const modules = files.filter((file) => file.endsWith(extension)).flatMap(bundledModules);
+    assert.ok(modules.length > 100);
+    assert.deepEqual(
+      modules.filter((name, at) => modules.indexOf(name) !== at),
+      [],
+    );
+  }
+});
+
+test("each worker imports only Node's built-in modules", () => {
+  const workers = files.filter((file) => file.endsWith("worker.mjs"));
+  assert.notDeepEqual(workers, []);
+  for (const file of workers)
+    assert.doesNotMatch(readFileSync(file, "utf8"), /(?:^import .*|\bimport\()"(?!node:)[^"\n]+"/m, file);
+});

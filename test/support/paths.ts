@@ -1,0 +1,24 @@
+/** Locates files for tests and benchmarks, so that none of them depends on its own position in the tree. */
+import path from "node:path";
+import { fileURLToPath, pathToFileURL } from "node:url";
+
+/** The repository root. This module runs from build/test/support. */
+export const ROOT: string = fileURLToPath(new URL("../../..", import.meta.url));
+
+/** The bundled CLI, as shipped. */
+export const CLI: string = repoPath("dist/cli/main.js");
+
+/** Resolves a path relative to the repository root. */
+export function repoPath(file: string): string {
+  return path.join(ROOT, file);
+}
+
+/** Returns the compiler's output for a source file, whose path is relative to the repository root. */
+export function compiledPath(source: string): string {
+  return path.join(ROOT, "build", source.replace(/\.ts$/, ".js"));
+}
+
+/** Like compiledPath(), for import() and workers. */
+export function compiledUrl(source: string): URL {
+  return pathToFileURL(compiledPath(source));
+}
