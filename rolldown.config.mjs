@@ -47,6 +47,20 @@ function licenses({ moduleIds }) {
   return notices.join("\n");
 }
 
+/**
+ * Ships the CommonJS modules that load a dependency lazily as separate files. Inside an ES module,
+ * their require() would become createRequire(), which an application's bundler cannot follow.
+ */
+const keepCommonJs = {
+  name: "keep-commonjs",
+  resolveId(source, importer) {
+    if (!source.endsWith(".cjs")) return null;
+    const fileName = path.basename(source);
+    this.emitFile({ type: "asset", fileName, source: readFileSync(path.resolve(path.dirname(importer), source)) });
+    return { id: `./${fileName}`, external: true };
+  },
+};
+
 // Relative to build/, the comment that the bundler puts before each module names its source.
 const common = { cwd: path.join(root, "build"), platform: "node", tsconfig: false };
 const output = { dir: path.join(root, "dist"), comments: false, minify: false };
@@ -59,6 +73,8 @@ export default [
     ...common,
     input: inputOf({ ...ENTRY_POINTS.library, ...ENTRY_POINTS.cli }),
     external,
+    makeAbsoluteExternalsRelative: false,
+    plugins: [keepCommonJs],
     output: { ...shared, format: "esm" },
   },
   // For programs that implement their own require(), such as Jest. Node's require() loads the ES modules.

@@ -37,3 +37,10 @@ test("each worker imports only Node's built-in modules", () => {
   for (const file of workers)
     assert.doesNotMatch(readFileSync(file, "utf8"), /(?:^import .*|\bimport\()"(?!node:)[^"\n]+"/m, file);
 });
+
+test("no library chunk hides a dependency from an application's bundler", () => {
+  assert.deepEqual(
+    filesMatching(/\b__require\(/).filter((file) => !file.endsWith("worker.mjs")),
+    [],
+  );
+});
