@@ -21,8 +21,6 @@ jobs:
     timeout-minutes: 30
     steps:
       - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # The upgrade test builds an earlier commit.
       - uses: actions/setup-node@v5
         with:
           node-version: 20
@@ -39,8 +37,6 @@ jobs:
         script: ["test:simulation", "test:interop", "test:nodes"]
     steps:
       - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0 # The upgrade test builds an earlier commit.
       - uses: actions/setup-node@v5
         with:
           node-version: 20

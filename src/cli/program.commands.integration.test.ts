@@ -321,8 +321,8 @@ test("the member, endpoint and status commands show a single member as leader", 
     assert.equal((await ask(args)).code, EXIT.usage, args.join(" "));
   await says(["move-leader", member.id as string], `${member.id} leads\n`);
   await says(["member", "repair", member.id as string], /^id +name .*\n[0-9a-f]{16} +default +voter /);
-  await says(["upgrade", "finish"], "the cluster has feature level 2\n");
-  assert.deepEqual(whole.featureLevels, { cluster: 2, newest: 2, heldBackBy: [] });
+  await says(["upgrade", "finish"], "the cluster has feature level 1\n");
+  assert.deepEqual(whole.featureLevels, { cluster: 1, newest: 1, heldBackBy: [] });
 });
 
 test("member list --watch reprints the list when a member changes", { timeout: 30_000 }, async () => {

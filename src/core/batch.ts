@@ -72,10 +72,7 @@ export function writeBatchHeader(record: Uint8Array, header: Omit<BatchHeader, "
   view.setFloat64(24, header.sequence, true);
 }
 
-/**
- * Records that the last `bytes` of the record hold its callers. Version 0.1 members ignore both the
- * field and those bytes.
- */
+/** Records that the last `bytes` of the record hold its callers. */
 export function writeCallerBytes(record: Uint8Array, bytes: number): void {
   new DataView(record.buffer, record.byteOffset).setUint32(ENTRY_HEADER_BYTES + CALLER_BYTES_AT, bytes, true);
 }

@@ -11,7 +11,8 @@
  *
  * Code that applies an entry checks the entry's level (Entry.featureLevel), and code that writes or
  * sends checks the configuration's. Neither may check the level that this build supports. New
- * command operations need no check, because `operationMax` covers them.
+ * command operations need no check, because `operationMax` covers them. A client call that needs a
+ * level confirms it first with `atLevel()`. testing/test/next-version.ts is a worked example.
  */
 export interface FeatureLevel {
   /** The first version of this package that supports the level. */
@@ -22,32 +23,9 @@ export interface FeatureLevel {
 
 /** The first item is level 1. Released levels never change. */
 const FEATURE_LEVELS: readonly FeatureLevel[] = [
-  // Level 1: the key-value data, in a cluster that consists of its initial members.
-  { since: "0.1.0", operationMax: 14 },
-  // Level 2 adds increments, multiple TTLs per transaction, users, and MEMBERS_LEVEL.
+  // Level 1 is the baseline: everything that the first release writes and sends.
   { since: "0.2.0", operationMax: 16 },
 ];
-
-/**
- * Enables joining nodes and the exchange of priorities and data hashes between members. Heartbeats
- * carry the full commit index, and urgent writes are forwarded separately.
- */
-export const MEMBERS_LEVEL = 2;
-
-/** Enables increments and multiple TTLs per transaction. */
-export const COUNTERS_LEVEL = 2;
-
-/** Enables reserving session capacity for members, which remote clients cannot use. */
-export const CLIENTS_LEVEL = 2;
-
-/** Enables users and roles, and authorization of the callers in a batch. */
-export const ACCOUNTS_LEVEL = 2;
-
-/** Enables a stamp in each sector of the log (storage/log/log-format.ts). */
-export const STAMPS_LEVEL = 2;
-
-/** From this level on, the results of writes omit long values (kv/results/omitted-values.ts). */
-export const OMITTED_VALUES_LEVEL = 2;
 
 /** The highest level that this build supports. */
 export const FEATURE_LEVEL: number = FEATURE_LEVELS.length;

@@ -177,7 +177,7 @@ test("log groups are decoded, and are valid only at their own position", () => {
   assert.ok(verifyGroup(place, head));
   assert.ok(!verifyGroup({ ...place, segment: 3 }, head));
   assert.deepEqual(readGroupHeader(head), {
-    version: 1,
+    version: 2,
     kind: "head",
     number: 5,
     nonce: 0x0badcafe,
@@ -296,9 +296,8 @@ test("node frames are decoded", () => {
     ordinal: 1,
     record: Uint8Array.of(0xaa, 0xbb),
     isUrgent: true,
-    isApart: false,
   });
-  assert.deepEqual(decodeForwardAck(example("forward ack")), { term: 3, bootId: 0x01020304, isApart: false, next: 2 });
+  assert.deepEqual(decodeForwardAck(example("forward ack")), { term: 3, bootId: 0x01020304, isUrgent: false, next: 2 });
   assert.deepEqual(decodeAnnounce(example("announce")), ["http://a:1", "http://b:2"]);
   assert.deepEqual(decodeMoveLeader(example("move leader")), { term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B });
   const answer = { term: 3, bootId: 0x01020304, request: 1, outcome: "lagging" };

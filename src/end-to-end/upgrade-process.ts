@@ -1,12 +1,11 @@
 /**
  * Runs a node for upgrade.interop.test.ts. The engine is imported by path so that the test can
- * build it from the sources of the previous or the next version.
+ * build it from the sources of the next version.
  *
  *   node upgrade-process.js OPTIONS
  *
  * OPTIONS are the options of Engine.open, as JSON.
  */
-import { writeFile } from "node:fs/promises";
 import { Engine, type EngineOptions } from "../index.ts";
 import { serveOrders, tell, type CommonOrder, type Leadership } from "./process-cluster.ts";
 
@@ -18,7 +17,6 @@ export type UpgradeOrder =
   /** Replies with the distinct values of all keys, and the key count. */
   | { readonly kind: "values" }
   | { readonly kind: "hash"; readonly revision: number | undefined }
-  | { readonly kind: "backup"; readonly file: string }
   /** Makes this node the leader. */
   | { readonly kind: "lead" }
   | { readonly kind: "finishUpgrade" }
@@ -81,8 +79,6 @@ async function carryOut(order: UpgradeOrder): Promise<unknown> {
     }
     case "hash":
       return engine.maintenance.hash({ revision: order.revision });
-    case "backup":
-      return writeFile(order.file, engine.maintenance.backup());
     case "lead":
       return engine.cluster.moveLeader(engine.memberId);
     case "finishUpgrade":

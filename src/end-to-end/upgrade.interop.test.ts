@@ -1,22 +1,19 @@
 /**
- * Tests rolling upgrades and restarts of three continuously writing processes. The earlier version
- * comes from Git history. The next version is the current source with a few edits that add a new
- * command.
+ * Tests rolling upgrades and restarts of three continuously writing processes. The next version is
+ * the current source with a few edits that add a new command.
  */
 import assert from "node:assert/strict";
-import { cpSync, createReadStream, mkdtempSync, renameSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { cpSync, renameSync, rmSync } from "node:fs";
 import path from "node:path";
 import { test, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
 import { FEATURE_LEVEL } from "../core/levels.ts";
 import { freeAddresses } from "../host/node-free-ports.ts";
-import { Engine, type EngineOptions, type FeatureLevelState, type HashResult, type LogRecord } from "../index.ts";
+import type { EngineOptions, FeatureLevelState, HashResult, LogRecord } from "../index.ts";
 import { buildEdited, type Edit } from "../testing/test/canary-bundle.ts";
 import { NEXT_EDITS, NEXT_LEVEL, NEXT_PUT, NEXT_VERSION } from "../testing/test/next-version.ts";
 import { VERSION } from "../version.ts";
-import { buildEarlier, LACKS_HISTORY } from "./test/earlier-version.ts";
 import { NodeProcess, OrderFailure, ProcessCluster } from "./process-cluster.ts";
 import type { UpgradeOrder, WrittenSoFar } from "./upgrade-process.ts";
 
@@ -150,49 +147,6 @@ async function withCluster(
   }
 }
 
-test(
-  "a version 0.1 cluster is upgraded, rolled back and upgraded permanently",
-  { timeout: 180_000, skip: LACKS_HISTORY },
-  async (t) => {
-    const directory = mkdtempSync(path.join(tmpdir(), "d-engine-earlier-"));
-    t.after(() => rmSync(directory, { recursive: true, force: true }));
-    const earlier = await buildEarlier("end-to-end/upgrade-process.ts", directory);
-    await withCluster(earlier, {}, async (upgrade) => {
-      const [n1, n2, n3] = upgrade.cluster.nodes as readonly [Node, Node, Node];
-      const backup = path.join(directory, "backup");
-      await n1.ask({ kind: "backup", file: backup });
-      await Engine.restore({ from: createReadStream(backup), dataDir: path.join(directory, "restored") });
-      // While n1 is the only member on its version, let each version lead the other.
-      const leadInTurns = async (node: Node): Promise<void> => {
-        for (const leader of node === n1 ? [n1, n2] : []) {
-          await leader.ask({ kind: "lead" });
-          await sleep(500);
-        }
-      };
-      await upgrade.roll(PRESENT, { onUp: leadInTurns });
-      await upgrade.roll(earlier, { onUp: leadInTurns });
-      await upgrade.roll(PRESENT, {
-        onUp: async (node) => {
-          if (node !== n3) await assert.rejects(n1.ask({ kind: "finishUpgrade" }), /REFUSED.*an older version still runs/);
-        },
-      });
-      assert.deepEqual(await levelsOf(n2), { cluster: 1, newest: FEATURE_LEVEL, heldBackBy: [] });
-
-      const [join, own] = await Promise.all([n1.ask<readonly string[]>({ kind: "addresses" }), freeAddresses(["n4"])]);
-      const log = (record: LogRecord): void => upgrade.onTold("n4", record);
-      const n4 = await Engine.open({ dataDir: path.join(directory, "n4"), name: "n4", peer: { listen: own["n4"]! }, join, log });
-      try {
-        await upgrade.logged(/takes new members only after its upgrade is finished/);
-        assert.equal(await n2.ask({ kind: "finishUpgrade" }), FEATURE_LEVEL);
-        await n4.waitReady({ timeoutMs: 30_000 });
-      } finally {
-        await n4.close();
-      }
-      assert.deepEqual(await upgrade.check(t), ["written"]);
-    });
-  },
-);
-
 test("a rolling restart in which each member loses its disk fails no call", { timeout: 120_000 }, async (t) => {
   await withCluster(PRESENT, { ifWiped: "replace" }, async (upgrade) => {
     await upgrade.roll(PRESENT, {
@@ -317,8 +271,16 @@ test("a new cluster starts at the highest level that all its members support", {
 
 test("all members can roll back to the older version until the upgrade is finished", { timeout: 120_000 }, async (t) => {
   await withUpgrade(async (upgrade, next) => {
-    await upgrade.roll(next);
-    await upgrade.roll(PRESENT);
+    const [n1, n2] = upgrade.cluster.nodes as readonly [Node, Node, Node];
+    // While n1 is the only member on its version, let each version lead the other.
+    const leadInTurns = async (node: Node): Promise<void> => {
+      for (const leader of node === n1 ? [n1, n2] : []) {
+        await leader.ask({ kind: "lead" });
+        await sleep(500);
+      }
+    };
+    await upgrade.roll(next, { onUp: leadInTurns });
+    await upgrade.roll(PRESENT, { onUp: leadInTurns });
     assert.deepEqual(await upgrade.check(t), ["written"]);
     assert.deepEqual(await levelsOf(upgrade.cluster.nodes[0]!), {
       cluster: FEATURE_LEVEL,

@@ -34,11 +34,7 @@ test("bytes that a later version appends to a handshake are ignored", () => {
 
 test("a handshake is rejected if it is truncated, comes from another program, or has impossible versions", () => {
   const bytes = encodeHello(hello, "consensus");
-  // The version 0.1 handshake ends before the address.
-  const earlier = { kind: "hello", purpose: "consensus", hello: { ...hello, peerAddress: "" } };
-  const earlierBytes = bytes.byteLength - 2 - hello.peerAddress.length;
-  for (let length = 1; length < bytes.byteLength; length += 1)
-    assert.deepEqual(decodeControl(bytes.subarray(0, length)), length === earlierBytes ? earlier : undefined);
+  for (let length = 1; length < bytes.byteLength; length += 1) assert.equal(decodeControl(bytes.subarray(0, length)), undefined);
   for (let place = 1; place < 7; place += 1) {
     assert.equal(decodeControl(bytes.map((byte, i) => (i === place ? byte ^ 1 : byte))), undefined);
   }

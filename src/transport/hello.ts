@@ -141,8 +141,7 @@ function decodeHello(body: Uint8Array): ControlFrame | undefined {
   if (protocolMin > protocolMax || !isCount(featureLevel) || !isCount(bootId) || !(electionTimeoutMs >= 0)) return undefined;
   const texts: string[] = [];
   let at = FIXED_BYTES;
-  // The version 0.1 handshake ends before the fifth string.
-  while (texts.length < (at === body.byteLength ? 4 : 5)) {
+  while (texts.length < 5) {
     if (body.byteLength - at < 2) return undefined;
     const length = view.getUint16(at, true);
     if (length > TEXT_BYTES_MAX || body.byteLength - at - 2 < length) return undefined;
@@ -151,7 +150,7 @@ function decodeHello(body: Uint8Array): ControlFrame | undefined {
     texts.push(text);
     at += 2 + length;
   }
-  const [clusterId, memberId, incarnation, name, peerAddress = ""] = texts as [string, string, string, string, string?];
+  const [clusterId, memberId, incarnation, name, peerAddress] = texts as [string, string, string, string, string];
   if (!isMemberId(memberId)) return undefined;
   const hello = {
     clusterId,

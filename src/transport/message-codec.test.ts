@@ -166,9 +166,7 @@ test("a body that is too short or too long is rejected", () => {
     fc.property(messages, fc.nat(), (message, seed) => {
       const bytes = body(message);
       const short = bytes.subarray(0, seed % bytes.byteLength);
-      // A heartbeat without its last field is a feature level 1 heartbeat.
-      const isOfFirstLevel = message.kind === "Heartbeat" && short.byteLength === bytes.byteLength - 8;
-      assert.equal(decodeRaftMessage(short, ends)?.kind, isOfFirstLevel ? "Heartbeat" : undefined);
+      assert.equal(decodeRaftMessage(short, ends), undefined);
       assert.equal(decodeRaftMessage(new Uint8Array([...bytes, 0]), ends), undefined);
     }),
     { numRuns: 500 },

@@ -9,7 +9,6 @@
  * Decoding never throws: it returns a well-formed message or undefined. Semantic validation is left
  * to Raft.
  */
-import { FEATURE_LEVEL, MEMBERS_LEVEL } from "../core/levels.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import { decodeConfiguration, encodeConfiguration } from "../core/raft/configuration-codec.ts";
 import { decodeEntry, type Entry } from "../core/raft/entry.ts";
@@ -52,9 +51,9 @@ const scratchView = new DataView(scratchBytes.buffer);
 
 /**
  * Returns the parts of the body in order: newly allocated fields, followed by the entry records
- * without copying. `featureLevel` is the cluster's.
+ * without copying.
  */
-export function encodeRaftMessage(message: Message, featureLevel: number = FEATURE_LEVEL): readonly Uint8Array[] {
+export function encodeRaftMessage(message: Message): readonly Uint8Array[] {
   switch (message.kind) {
     case "RequestVote": {
       const flags = (message.preVote ? FLAG_PRE_VOTE : 0) | (message.transfer ? FLAG_TRANSFER : 0);
@@ -75,7 +74,6 @@ export function encodeRaftMessage(message: Message, featureLevel: number = FEATU
         encodeFields(message, message.success ? FLAG_YES : 0, 3, message.index, message.conflictIndex, message.conflictTerm),
       ];
     case "Heartbeat":
-      if (featureLevel < MEMBERS_LEVEL) return [encodeFields(message, 0, 3, message.commitIndex, message.round, message.clockMs)];
       return [encodeFields(message, 0, 4, message.commitIndex, message.round, message.clockMs, message.leaderCommitIndex)];
     case "HeartbeatReply":
       return [encodeFields(message, 0, 1, message.round)];
@@ -157,12 +155,11 @@ export function decodeRaftMessage(body: Uint8Array, ends: MessageEnds): Message 
       return { kind: "AppendEntriesReply", from, to, term, success, index, conflictIndex, conflictTerm };
     }
     case TYPES.Heartbeat: {
-      const isOfFirstLevel = hasShape(body, 3, 0);
-      if (!isOfFirstLevel && !hasShape(body, 4, 0)) return undefined;
+      if (!hasShape(body, 4, 0)) return undefined;
       const commitIndex = readCount(view, 16);
       const round = readCount(view, 24);
       const clockMs = readCount(view, 32);
-      const leaderCommitIndex = isOfFirstLevel ? commitIndex : readCount(view, 40);
+      const leaderCommitIndex = readCount(view, 40);
       if (commitIndex < 0 || round < 0 || clockMs < 0 || leaderCommitIndex < 0) return undefined;
       return { kind: "Heartbeat", from, to, term, commitIndex, leaderCommitIndex, round, clockMs };
     }

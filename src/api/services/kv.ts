@@ -151,7 +151,7 @@ class PutWaiter extends Later<Uint8Array> implements WriteWaiter {
   take(reader: ResultReader): void {
     const { revision } = reader;
     if (!reader.cut) return this.succeed(encodePutResponse(this.#context.heads, revision, reader.prevKv()));
-    // Below feature level 2, a result that does not fit is cut. So the value is read from history.
+    // The previous value exceeded the size limit of a result, so it is read from history.
     previousOf(this.#context, this.#key!, revision).then(
       (kv) => this.succeed(encodePutResponse(this.#context.heads, revision, kv)),
       () => this.fail(etcdError("answerTooLarge")),

@@ -29,7 +29,7 @@ test("the CLI changes membership, reports the result and explains rejections", {
   const a = await open("a");
   context.after(() => a.close());
   await b.waitReady({ timeoutMs: 30_000 });
-  await says(["status"], /members +a, b \(learner\).*feature level 2.*only one disk counts/s);
+  await says(["status"], /members +a, b \(learner\).*feature level 1.*only one disk counts/s);
   assert.equal((await fetch(`http://${address}/readyz`)).status, 200, "a learner that has caught up is ready");
   await says(["member", "remove", a.memberId], /is the only voter/, EXIT.refused);
   await says(["member", "promote", "nobody"], /"nobody" is neither .* the members are a, b/, EXIT.usage);

@@ -7,7 +7,6 @@ import { isJson, type ProgramCommand } from "../command.ts";
 import { EXIT, ExitError } from "../exit.ts";
 import { size, table } from "../output.ts";
 import { limitRows, limitsJson, readLimits } from "./limit.ts";
-import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
 
 /** Shows the feature level and any members that hold back an upgrade. A real etcd has no feature level. */
 function levelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefined): readonly string[][] {
@@ -50,10 +49,8 @@ export const status: ProgramCommand = {
       // A member that has not caught up since it started reports no revision, and serves no reads.
       const unknown = revision === 0 ? "unknown until this member has caught up" : undefined;
       const count = unknown === undefined ? await countKeys(remote) : undefined;
-      // Limits exist neither in a real etcd nor in a cluster whose members may still run the first
-      // version.
-      const limits =
-        unknown !== undefined || (answer.featureLevels?.cluster ?? 0) < ACCOUNTS_LEVEL ? [] : await readLimits(remote, world);
+      // A real etcd has neither feature levels nor limits.
+      const limits = unknown !== undefined || answer.featureLevels === undefined ? [] : await readLimits(remote, world);
       const leader = members.find(({ ID }) => ID === answer.leader);
       if (isJson(line, world)) {
         const { endpoint: __, ...node } = statusJson({ endpoint: "", answer }) as Record<string, unknown>;

@@ -10,7 +10,6 @@ import {
   ROLE_GRANTS_MAX,
   USER_ROLES_MAX,
 } from "../../core/kv/limits.ts";
-import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
 import { invalidArgument } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
@@ -30,13 +29,11 @@ const KNOWN_PERMISSION: ReadonlySet<string> = new Set(["access", "target"]);
 const KNOWN_SUBJECT: ReadonlySet<string> = new Set(["user", "prefix"]);
 const KNOWN_LIMITS: ReadonlySet<string> = new Set(LIMIT_NAMES);
 
-/** Sends one change. Rejects with UNSUPPORTED if the cluster's feature level is too low. */
+/** Sends one change to the auth store. */
 export function changeAccounts(context: SenderContext, change: AccountChange, call: CommandCall): Promise<void> {
-  const send = (timeoutMs: number): Promise<void> =>
-    context.command({ ...call, timeoutMs, isOfAccounts: true, explain: (error) => namingAccount(error, change) }, (batch) =>
-      batch.changeAccounts(change),
-    );
-  return context.calls.featureLevel < ACCOUNTS_LEVEL ? context.atLevel(ACCOUNTS_LEVEL, call, send) : send(call.timeoutMs);
+  return context.command({ ...call, isOfAccounts: true, explain: (error) => namingAccount(error, change) }, (batch) =>
+    batch.changeAccounts(change),
+  );
 }
 
 /** Returns the change that enables auth. It carries a fresh secret, because the state machine has no randomness. */

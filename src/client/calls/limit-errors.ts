@@ -40,8 +40,8 @@ function describeSubject(of: LimitSubject | undefined): { readonly who: string; 
   return { who: `the prefix "${prefix}"`, named: { prefix } };
 }
 
-/** Returns users first, then prefixes, each sorted. Members running an older version report no limits. */
-export function limitStatusesOf(limits: readonly LimitInspection[] = []): readonly LimitStatus[] {
+/** Returns users first, then prefixes, each sorted. */
+export function limitStatusesOf(limits: readonly LimitInspection[]): readonly LimitStatus[] {
   const order = ({ of }: LimitInspection): string => ("user" in of ? `0${of.user}` : `1${of.prefix}`);
   return limits
     .toSorted((one, other) => (order(one) < order(other) ? -1 : 1))

@@ -1,7 +1,5 @@
 /** Transactions. Each becomes either one command in the current tick's batch or one read. */
-import { COUNTERS_LEVEL } from "../../core/levels.ts";
-import { checkTxn } from "../../core/kv/commands/txn-check.ts";
-import { packTxn, readTxn } from "../../core/kv/commands/txn-codec.ts";
+import { packTxn } from "../../core/kv/commands/txn-codec.ts";
 import { isReadOnly, type TxnCommand, type TxnCommandOp } from "../../core/kv/commands/txn-command.ts";
 import { isWideTxn } from "../../core/kv/commands/wide-commands.ts";
 import type { TxnAnswerReader } from "../../core/kv/results/txn-result.ts";
@@ -64,11 +62,6 @@ export class LocalTransactions {
         reader.next();
         return resultOf(txn, reader, calls.resultBytesMax);
       });
-    }
-    if (calls.featureLevel < COUNTERS_LEVEL && checkTxn(txn, settings.txnOpsMax, calls.featureLevel) !== undefined) {
-      // The caller may mutate its bytes while the feature level is being confirmed.
-      const copy = readTxn(packed.slice()) as TxnCommand;
-      return this.#context.atLevel(COUNTERS_LEVEL, { signal, timeoutMs }, (leftMs) => this.#run(copy, leftMs, signal));
     }
     if (signal === undefined) {
       const waiter = new TxnWaiter(txn, calls.resultBytesMax);

@@ -2,43 +2,44 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { pathToFileURL } from "node:url";
 import type { createTestCluster } from "../../testing/test-cluster.ts";
-import { buildEdited } from "../../testing/test/canary-bundle.ts";
+import { buildEdited, type Edit } from "../../testing/test/canary-bundle.ts";
+import { NEXT_EDITS, NEXT_LEVEL } from "../../testing/test/next-version.ts";
 
-const FOUNDED_AT_LEVEL_1 = {
-  file: "node/members/founding.ts",
-  find: "const commonLevel = Math.min(FEATURE_LEVEL,",
-  replace: "const commonLevel = Math.min(1,",
-};
+/** A next version whose clusters start at level 1, and in which an increment requires the new level. */
+const NEXT: readonly Edit[] = [
+  ...NEXT_EDITS,
+  {
+    file: "node/members/founding.ts",
+    find: "const commonLevel = Math.min(FEATURE_LEVEL,",
+    replace: "const commonLevel = Math.min(1,",
+  },
+  {
+    file: "client/data/writes.ts",
+    find: 'checkOptions(options, KNOWN_INCREMENT, "options");',
+    replace: `if (this.#context.calls.featureLevel < ${NEXT_LEVEL})
+      return this.#context.atLevel(${NEXT_LEVEL}, { timeoutMs: 10_000 }, () => this.increment(key, by, options));`,
+  },
+];
 
-test("until the upgrade to feature level 2 finishes, no increment or user write reaches the log", async (context) => {
-  const { file, close } = await buildEdited([FOUNDED_AT_LEVEL_1], "testing/test-cluster.ts");
+test("a call that requires a higher feature level does not reach the log until the upgrade is finalized", async (context) => {
+  const { file, close } = await buildEdited(NEXT, "testing/test-cluster.ts");
   context.after(close);
   const built = (await import(pathToFileURL(file).href)) as { readonly createTestCluster: typeof createTestCluster };
   const cluster = await built.createTestCluster({ seed: 1 });
   context.after(() => cluster.close());
   const engine = await cluster.leader();
-  const fleeting = ["a", "b"].map((put) => ({ put, value: "", ttlMs: 60_000 }));
-  const calls = [
-    () => engine.increment("n"),
-    () => engine.txn({ success: [{ increment: "n" }] }),
-    () => engine.txn({ success: fleeting }),
-  ];
-  await engine.txn({ success: fleeting.slice(1) });
+  await engine.put("key", "");
   await cluster.clock.advance(2_000);
   const { commitIndex } = await engine.maintenance.status();
-  for (const call of calls) await assert.rejects(call, { code: "UNSUPPORTED", mayHaveApplied: false });
+  await assert.rejects(engine.increment("n"), { code: "UNSUPPORTED", mayHaveApplied: false });
   assert.equal((await engine.maintenance.status()).commitIndex, commitIndex);
-  // At level 1, nothing would authorize this write.
-  await assert.rejects(engine.as("nobody").put("key", ""), { code: "UNSUPPORTED", mayHaveApplied: false });
-  assert.equal(await engine.get("key"), undefined);
 
   // This member will start with a log that lacks the new level.
   const { name } = cluster.engines.find((each) => each !== engine)!;
   cluster.link(engine.name, name, "cut");
   await engine.cluster.finishUpgrade();
-  for (const call of calls) await call();
-  await assert.rejects(engine.as("nobody").put("key", ""), { code: "PERMISSION_DENIED" });
+  await engine.increment("n");
   const increment = (await cluster.restart(name)).increment("n");
   cluster.heal();
-  assert.equal(await increment, 3);
+  assert.equal(await increment, 2);
 });

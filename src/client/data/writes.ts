@@ -1,5 +1,4 @@
 /** Single-key and range writes. Each becomes one command in the current tick's batch. */
-import { COUNTERS_LEVEL } from "../../core/levels.ts";
 import { TTL_MS_MAX } from "../../core/kv/limits.ts";
 import type { CommandBatch } from "../../core/kv/commands/command.ts";
 import type { ResultReader } from "../../core/kv/results/result.ts";
@@ -121,11 +120,6 @@ export class LocalWrites {
       const lease = leaseIdOf(options.lease);
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const keyBytes = toKey(key);
-      if (this.#context.calls.featureLevel < COUNTERS_LEVEL) {
-        const copy = typeof key === "string" ? key : new Uint8Array(keyBytes);
-        const send = (leftMs: number): Promise<number> => this.increment(copy, by, { ttlMs, lease, signal, timeoutMs: leftMs });
-        return this.#context.atLevel(COUNTERS_LEVEL, { signal, timeoutMs }, send);
-      }
       return this.#context.command(
         { signal, timeoutMs, explain: (error) => explained(error, key, lease) },
         (batch) => batch.increment(keyBytes, by, { ttlMs, lease }),

@@ -2,10 +2,10 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { commandEntry, idOf, TestCluster } from "./test/cluster.ts";
 
-test("at feature level 1, where heartbeats omit part of what is committed, a lagging member is not caught up", () => {
+test("a member that lacks what the leader has committed is not caught up", () => {
   const member = new TestCluster({ letters: "ABC" }).member("A");
   const envelope = { from: idOf("B"), to: member.id, term: 2 };
-  const heartbeat = { kind: "Heartbeat", ...envelope, commitIndex: 0, leaderCommitIndex: 0, round: 1, clockMs: 0 } as const;
+  const heartbeat = { kind: "Heartbeat", ...envelope, commitIndex: 0, leaderCommitIndex: 500, round: 1, clockMs: 0 } as const;
   member.step(heartbeat);
   assert.equal(member.raft.hasCaughtUp, false);
   member.step({ kind: "AppendEntries", ...envelope, prevLogIndex: 0, prevLogTerm: 0, commitIndex: 500, entries: [] });

@@ -5,7 +5,6 @@
  * The caller has already verified that the message is from the current term's leader.
  * Acknowledgments created here are sent only after the entries have been persisted locally.
  */
-import { MEMBERS_LEVEL } from "../levels.ts";
 import type { Configuration } from "./configuration.ts";
 import type { Entry } from "./entry.ts";
 import { configurationOf } from "./membership.ts";
@@ -18,7 +17,6 @@ const CATCH_UP_ROUNDS_MAX = 5;
 /** Accepts or rejects the entries in an AppendEntries message. */
 export function onAppendEntries(state: RaftState, message: AppendEntries): void {
   if (!isWellFormedAppend(message)) return;
-  state.offeredIndex = message.commitIndex;
   if (message.prevLogIndex < state.commitIndex) onCommittedBefore(state, message);
   else takeFrom(state, message);
 }
@@ -83,18 +81,8 @@ function followCatchUp(state: RaftState, message: Heartbeat): void {
   if (catchUp !== undefined && state.appliedIndex < catchUp.index) {
     catchUp.isLate = now > catchUp.since + state.timing.electionTimeoutMs && catchUp.round < CATCH_UP_ROUNDS_MAX;
   } else if (catchUp === undefined || catchUp.isLate) {
-    const index = leaderCommitOf(state, message);
-    if (index !== undefined) state.catchUp = { index, since: now, round: (catchUp?.round ?? 0) + 1, isLate: false };
+    state.catchUp = { index: message.leaderCommitIndex, since: now, round: (catchUp?.round ?? 0) + 1, isLate: false };
   }
-}
-
-/**
- * Returns the leader's full commit index, if known. Heartbeats at feature level 1 do not carry it,
- * but a leader sends an append or a snapshot offer on every new connection.
- */
-function leaderCommitOf({ configuration, offeredIndex }: RaftState, { leaderCommitIndex }: Heartbeat): number | undefined {
-  if (configuration.featureLevel >= MEMBERS_LEVEL) return leaderCommitIndex;
-  return offeredIndex === undefined ? undefined : Math.max(offeredIndex, leaderCommitIndex);
 }
 
 /**

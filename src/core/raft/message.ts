@@ -148,9 +148,3 @@ export type Message =
   | ReadIndexReply
   | TimeoutNow
   | InstallSnapshot;
-
-/** Fills in the feature level of metadata parsed from JSON. Version 0.1 omitted its level, which is 1. */
-export function withFeatureLevel(meta: SnapshotMeta): SnapshotMeta {
-  const { featureLevel = 1 } = meta.configuration as Partial<Configuration>;
-  return { ...meta, configuration: { ...meta.configuration, featureLevel } };
-}

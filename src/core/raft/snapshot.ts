@@ -27,7 +27,6 @@ import type { RaftState } from "./state.ts";
  */
 export function onInstallSnapshot(state: RaftState, { from, snapshot }: InstallSnapshot): void {
   if (!isMeta(snapshot) || snapshot.lastIncludedTerm > state.term) return;
-  state.offeredIndex = snapshot.lastIncludedIndex;
   if (!isWanted(state, snapshot.lastIncludedIndex)) accept(state, from, state.commitIndex);
   else if (!state.installingSnapshot) state.pendingSnapshot = snapshot;
 }

@@ -65,8 +65,6 @@ export class RaftState {
    * round must follow. Undefined until the leader has sent its commit index.
    */
   catchUp: { readonly index: number; readonly since: number; readonly round: number; isLate: boolean } | undefined;
-  /** The commit index from the last append, or the index of the last snapshot offered. */
-  offeredIndex: number | undefined;
 
   /** A snapshot offered by the leader that is ahead of this member. */
   pendingSnapshot: SnapshotMeta | undefined;

@@ -80,7 +80,7 @@ export const segmentHead: SegmentHead = {
     },
     store: null,
   },
-  writtenBy: "0.1.0",
+  writtenBy: "0.2.0",
 };
 
 const utf8 = new TextEncoder();
@@ -309,14 +309,14 @@ function backup(): Uint8Array {
     index: 11,
     clockMs: 1003,
     featureLevel: 1,
-    writtenBy: "0.1.0",
+    writtenBy: "0.2.0",
   };
   return concatenate([writer.begin(description), writer.slice(bytes("str")), writer.slice(bytes("eam")), writer.end()]);
 }
 
 function headGroup(): Uint8Array {
   const group = jsonGroup(RECORD_HEAD, segmentHead);
-  sealGroup({ place: { segment: 2, nonce: 0x0badcafe, offset: 0 }, kind: "head", number: 5 }, group);
+  sealGroup({ place: { segment: 2, nonce: 0x0badcafe, offset: 0 }, kind: "head", number: 5, version: 2 }, group);
   return group;
 }
 
@@ -332,7 +332,7 @@ function dataGroup(): Uint8Array {
   const view = new DataView(group.buffer);
   const at = writeVoteRecord(view, GROUP_HEADER_BYTES, vote);
   group.set(record, writeRecordHeader(view, at, { kind: RECORD_ENTRY, bytes: record.byteLength }));
-  sealGroup({ place: { segment: 2, nonce: 0x0badcafe, offset: 512 }, kind: "data", number: 6 }, group);
+  sealGroup({ place: { segment: 2, nonce: 0x0badcafe, offset: 512 }, kind: "data", number: 6, version: 2 }, group);
   return group;
 }
 
@@ -415,11 +415,8 @@ export function formatVectors(): ReadonlyMap<string, Uint8Array> {
     ["ping", PING_BODY],
     ["pong", PONG_BODY],
     ...messages().map((message): [string, Uint8Array] => [message.kind, concatenate(encodeRaftMessage(message))]),
-    [
-      "forward",
-      concatenate(encodeForward({ term: 3, ordinal: 1, record: Uint8Array.of(0xaa, 0xbb), isUrgent: true, isApart: false })),
-    ],
-    ["forward ack", concatenate(encodeForwardAck({ term: 3, bootId: 0x01020304, isApart: false, next: 2 }))],
+    ["forward", concatenate(encodeForward({ term: 3, ordinal: 1, record: Uint8Array.of(0xaa, 0xbb), isUrgent: true }))],
+    ["forward ack", concatenate(encodeForwardAck({ term: 3, bootId: 0x01020304, isUrgent: false, next: 2 }))],
     ["announce", concatenate(encodeAnnounce(["http://a:1", "http://b:2"]))],
     ["move leader", concatenate(encodeMoveLeader({ term: 3, bootId: 0x01020304, request: 1, to: MEMBER_B }))],
     ["full disk", concatenate(encodeFullDisk({ lacks: "disk", usedBytes: 65_536 }))],

@@ -4,7 +4,6 @@
  * disk.
  */
 import { BATCH_HEADER_BYTES, BATCH_VERSION, callersOf, readBatchHeader, type BatchHeader } from "../../core/batch.ts";
-import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
 import { entryPayload, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Storage } from "../../storage/storage.ts";
@@ -75,7 +74,7 @@ export function readCommands(entry: Entry): EntryCommands {
     commands: payload.subarray(BATCH_HEADER_BYTES),
     count: header.commands,
     session: header.session,
-    callers: featureLevel >= ACCOUNTS_LEVEL ? callersOf(payload) : undefined,
+    callers: callersOf(payload),
     featureLevel,
   };
 }

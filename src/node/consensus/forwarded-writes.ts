@@ -29,7 +29,7 @@ const RECORD_BYTES_MAX = 18 << 20;
 interface Inflow {
   readonly term: number;
   readonly bootId: number;
-  readonly isApart: boolean;
+  readonly isUrgent: boolean;
   /** The next expected ordinal. */
   next: number;
   acked: number;
@@ -142,15 +142,15 @@ export class ForwardedWrites {
     this.#inflows.clear();
   }
 
-  #inflow(from: MemberId, { term, isApart }: ForwardFrame, bootId: number): Inflow {
+  #inflow(from: MemberId, { term, isUrgent }: ForwardFrame, bootId: number): Inflow {
     let inflows = this.#inflows.get(from);
     if (inflows === undefined) {
       inflows = [];
       this.#inflows.set(from, inflows);
     }
-    let inflow = inflows.find((one) => one.bootId === bootId && one.isApart === isApart);
+    let inflow = inflows.find((one) => one.bootId === bootId && one.isUrgent === isUrgent);
     if (inflow === undefined) {
-      inflow = { term, bootId, isApart, next: 1, acked: 1, ackedAt: 0 };
+      inflow = { term, bootId, isUrgent, next: 1, acked: 1, ackedAt: 0 };
       inflows.push(inflow);
       if (inflows.length > INFLOWS_MAX) inflows.shift();
     }

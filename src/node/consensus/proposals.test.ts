@@ -106,7 +106,7 @@ function create(isCopyBehind?: () => boolean): { readonly proposals: Proposals; 
 function forward(term: number, ordinal: number, bootId: number, bytes = 100, isUrgent = false): Uint8Array {
   const record = new Uint8Array(BATCH_PREFIX_BYTES + bytes);
   writeBatchHeader(record, { origin: FOLLOWER, bootId, sequence: ordinal, commands: 1 });
-  return Buffer.concat(encodeForward({ term, ordinal, record, isUrgent, isApart: isUrgent }));
+  return Buffer.concat(encodeForward({ term, ordinal, record, isUrgent }));
 }
 
 test("a leader does not re-accept a batch from an earlier boot after one from a later boot", () => {
@@ -260,7 +260,7 @@ test("a member limits its unapplied forwarded bytes, but always forwards urgent 
   for (let call = 1; call <= 10; call++) proposals.add(own(call, 3 << 20), 0);
   proposals.poll(raft, 0);
   assert.deepEqual(told.forwards, [1, 2, 3]);
-  proposals.onForwardAck(encodeForwardAck({ term: raft.term, bootId: 1, isApart: false, next: 4 })[0]!);
+  proposals.onForwardAck(encodeForwardAck({ term: raft.term, bootId: 1, isUrgent: false, next: 4 })[0]!);
   proposals.poll(raft, 1);
   assert.equal(told.forwards.length, 3, "batches that the leader has received may still wait there");
   proposals.add(own(11, 100, true), 1);

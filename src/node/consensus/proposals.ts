@@ -19,7 +19,6 @@
  * Reproposing is still safe because its commands have session sequence numbers (node-session.ts):
  * members apply it if they have not yet, and otherwise return the original result.
  */
-import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import { BATCH_PREFIX_BYTES, writeBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -48,8 +47,6 @@ interface Batch extends ResultDelivery {
   term: number;
   /** Position among the batches forwarded in that term, or 0 if proposed locally. */
   ordinal: number;
-  /** Whether the batch was forwarded on the urgent lane. */
-  isApart: boolean;
   /** The commands' sequence numbers in this node's session. */
   stamp: Stamp | undefined;
   /**
@@ -93,7 +90,7 @@ export interface ProposalsOptions {
  * wait until the leader has capacity for large ones.
  */
 interface Lane {
-  readonly isApart: boolean;
+  readonly isUrgent: boolean;
   /** The ordinal of the next batch. */
   next: number;
   /** Batches not yet acknowledged by the leader, in ordinal order. */
@@ -127,8 +124,8 @@ export class Proposals implements TurnPart, PendingCalls {
   #isOthersTurn = false;
   /** The batches forwarded in #forwardTerm. */
   readonly #lanes: readonly [urgent: Lane, other: Lane] = [
-    { isApart: true, next: 1, sent: [] },
-    { isApart: false, next: 1, sent: [] },
+    { isUrgent: true, next: 1, sent: [] },
+    { isUrgent: false, next: 1, sent: [] },
   ];
   #forwardTerm = 0;
   #forwardTo: MemberId | undefined;
@@ -172,8 +169,8 @@ export class Proposals implements TurnPart, PendingCalls {
     return this.#lanes[0].sent.length > 0 || this.#lanes[1].sent.length > 0;
   }
 
-  #laneOf({ isApart }: { readonly isApart: boolean }): Lane {
-    return this.#lanes[isApart ? 0 : 1];
+  #laneOf({ isUrgent }: { readonly isUrgent: boolean }): Lane {
+    return this.#lanes[isUrgent ? 0 : 1];
   }
 
   /** The next time to resend an unacknowledged batch or release a delayed one. */
@@ -223,7 +220,6 @@ export class Proposals implements TurnPart, PendingCalls {
       record: call.record,
       term: 0,
       ordinal: 0,
-      isApart: false,
       stamp: undefined,
       isAgain: false,
       isUrgent: call.isUrgent === true,
@@ -412,9 +408,6 @@ export class Proposals implements TurnPart, PendingCalls {
       if (batch === undefined || !this.#hasRoom(batch, sequence)) continue;
       this.#writeHeader(batch, sequence, now);
       batch.term = raft.term;
-      // A level 1 leader supports only one lane. No such member can lead once the level is
-      // committed.
-      batch.isApart = batch.isUrgent && raft.configurationAt(raft.commitIndex).featureLevel >= MEMBERS_LEVEL;
       const lane = this.#laneOf(batch);
       batch.ordinal = lane.next++;
       lane.sent.push({ sequence, ordinal: batch.ordinal });
@@ -467,12 +460,12 @@ export class Proposals implements TurnPart, PendingCalls {
     const term = this.#forwardTerm;
     const leader = this.#forwardTo;
     if (term !== raft.term || raft.leader !== leader || leader === undefined) return;
-    for (const { isApart, sent } of this.#lanes) {
+    for (const { isUrgent, sent } of this.#lanes) {
       for (const { sequence, ordinal } of sent) {
         // An abandoned batch keeps its ordinal, because the leader would accept nothing after a
         // gap.
-        const { record, isUrgent } = this.#batches.get(sequence) ?? { record: this.#emptyRecord(sequence), isUrgent: isApart };
-        if (!this.#options.send(leader, "bulk", encodeForward({ term, ordinal, record, isUrgent, isApart }))) return;
+        const record = this.#batches.get(sequence)?.record ?? this.#emptyRecord(sequence);
+        if (!this.#options.send(leader, "bulk", encodeForward({ term, ordinal, record, isUrgent }))) return;
       }
     }
   }

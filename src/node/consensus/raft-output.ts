@@ -196,7 +196,7 @@ export class RaftOutput implements TurnPart {
   }
 
   #send(message: Message): void {
-    const frame = encodeRaftMessage(message, this.#context.raft?.configuration.featureLevel);
+    const frame = encodeRaftMessage(message);
     this.#context.transport?.send(message.to, URGENT.has(message.kind) ? "urgent" : "bulk", frame);
   }
 }

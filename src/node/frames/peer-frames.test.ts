@@ -45,9 +45,9 @@ test("every frame round-trips", () => {
       fc.uint8Array({ maxLength: 200 }),
       fc.constantFrom("receiving", "installed", "refused"),
       (a, b, bytes, outcome) => {
-        const forward = { term: a, ordinal: b, record: bytes, isUrgent: outcome !== "receiving", isApart: outcome === "refused" };
+        const forward = { term: a, ordinal: b, record: bytes, isUrgent: outcome !== "receiving" };
         assert.deepEqual(decodeForward(join(encodeForward(forward))), forward);
-        const ack = { term: a, next: b, bootId: 7, isApart: outcome === "refused" };
+        const ack = { term: a, next: b, bootId: 7, isUrgent: outcome === "refused" };
         assert.deepEqual(decodeForwardAck(join(encodeForwardAck(ack))), ack);
         assert.deepEqual(decodeSnapshotChunk(join(encodeSnapshotChunk({ transfer: a, offset: b, bytes }))), {
           transfer: a,

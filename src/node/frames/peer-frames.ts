@@ -16,7 +16,7 @@ export const FRAME_SNAPSHOT_ACK = 42;
 
 /**
  * A batch forwarded to the leader of `term`. `ordinal` numbers the batches from 1 per origin, boot
- * and term. Batches with `isApart` are numbered separately.
+ * and term. Urgent batches are numbered separately.
  */
 export interface ForwardFrame {
   readonly term: number;
@@ -24,15 +24,13 @@ export interface ForwardFrame {
   readonly record: Uint8Array;
   /** The leader proposes urgent batches first. */
   readonly isUrgent: boolean;
-  /** Only urgent batches are numbered separately, and only from MEMBERS_LEVEL on. */
-  readonly isApart: boolean;
 }
 
 /** The leader has accepted all batches below `next` in one of the two sequences. */
 export interface ForwardAckFrame {
   readonly term: number;
   readonly bootId: number;
-  readonly isApart: boolean;
+  readonly isUrgent: boolean;
   readonly next: number;
 }
 
@@ -67,7 +65,7 @@ function header(type: number, bytes: number): { readonly frame: Uint8Array; read
 
 export function encodeForward(forward: ForwardFrame): readonly Uint8Array[] {
   const { frame, view } = header(FRAME_FORWARD, 24);
-  frame[1] = forward.isApart ? 2 : forward.isUrgent ? 1 : 0;
+  frame[1] = forward.isUrgent ? 1 : 0;
   view.setFloat64(8, forward.term, true);
   view.setFloat64(16, forward.ordinal, true);
   return [frame, forward.record];
@@ -79,12 +77,12 @@ export function decodeForward(frame: Uint8Array): ForwardFrame | undefined {
   const term = view.getFloat64(8, true);
   const ordinal = view.getFloat64(16, true);
   if (!isCount(term) || !isCount(ordinal)) return undefined;
-  return { term, ordinal, record: frame.subarray(24), isUrgent: frame[1] !== 0, isApart: frame[1] === 2 };
+  return { term, ordinal, record: frame.subarray(24), isUrgent: frame[1] !== 0 };
 }
 
 export function encodeForwardAck(ack: ForwardAckFrame): readonly Uint8Array[] {
   const { frame, view } = header(FRAME_FORWARD_ACK, 24);
-  frame[1] = ack.isApart ? 1 : 0;
+  frame[1] = ack.isUrgent ? 1 : 0;
   view.setUint32(4, ack.bootId, true);
   view.setFloat64(8, ack.term, true);
   view.setFloat64(16, ack.next, true);
@@ -96,7 +94,7 @@ export function decodeForwardAck(frame: Uint8Array): ForwardAckFrame | undefined
   const view = new DataView(frame.buffer, frame.byteOffset, frame.byteLength);
   const term = view.getFloat64(8, true);
   const next = view.getFloat64(16, true);
-  return isCount(term) && isCount(next) ? { term, next, bootId: view.getUint32(4, true), isApart: frame[1] === 1 } : undefined;
+  return isCount(term) && isCount(next) ? { term, next, bootId: view.getUint32(4, true), isUrgent: frame[1] === 1 } : undefined;
 }
 
 export function encodeSnapshotBegin(begin: SnapshotBeginFrame): readonly Uint8Array[] {
@@ -166,7 +164,7 @@ export function checkMeta(value: unknown): SnapshotMeta | undefined {
   if (!isCount(lastIncludedTerm)) return undefined;
   if (typeof clockMs !== "number" || !(clockMs >= 0 && clockMs <= Number.MAX_SAFE_INTEGER)) return undefined;
   if (typeof configuration !== "object" || configuration === null) return undefined;
-  const { incoming, outgoing, learners, learnersNext, members, featureLevel = 1 } = configuration as Record<string, unknown>;
+  const { incoming, outgoing, learners, learnersNext, members, featureLevel } = configuration as Record<string, unknown>;
   const ids = (list: unknown): list is string[] =>
     Array.isArray(list) && list.length <= 64 && list.every((id) => typeof id === "string" && /^[0-9a-f]{16}$/.test(id));
   if (!isFeatureLevel(featureLevel)) return undefined;

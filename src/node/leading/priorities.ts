@@ -7,7 +7,6 @@
  * the reports have been steady for a while. It backs off after each attempt, because the target may
  * hand leadership back, for example because of a slow disk.
  */
-import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
@@ -43,7 +42,6 @@ export class Priorities implements TurnPart {
   }
 
   isIdle(raft: Raft): boolean {
-    if (raft.configuration.featureLevel < MEMBERS_LEVEL) return true;
     return raft.role === "leader" ? this.#told.size === 0 : this.#context.options.priority === 0;
   }
 

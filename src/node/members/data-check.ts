@@ -11,7 +11,6 @@
  * are unaffected. A diverged leader transfers leadership. On request, the member fetches the
  * leader's full state, like a member that has fallen too far behind the log.
  */
-import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import type { HashReading } from "../../core/kv/reads/hash.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tally } from "../../core/raft/quorum.ts";
@@ -67,7 +66,7 @@ export class DataCheck implements TurnPart {
   /** A custom state machine has no hash. */
   isIdle(raft: Raft): boolean {
     if (this.#context.state.kv === undefined) return true;
-    return this.#reading === undefined && (isAlone(raft) || raft.configuration.featureLevel < MEMBERS_LEVEL);
+    return this.#reading === undefined && isAlone(raft);
   }
 
   poll(raft: Raft, now: number): void {

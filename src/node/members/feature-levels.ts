@@ -12,7 +12,7 @@
  *   2. C admits A before learning of the new level, then becomes leader and sends A an entry that
  *      is too new. A drops it. Once the level commits, B and C disconnect A and reject it.
  */
-import { FEATURE_LEVEL, featureLevelOf, MEMBERS_LEVEL } from "../../core/levels.ts";
+import { FEATURE_LEVEL, featureLevelOf } from "../../core/levels.ts";
 import type { MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import type { Message } from "../../core/raft/message.ts";
 import { tally } from "../../core/raft/quorum.ts";
@@ -103,12 +103,6 @@ export class FeatureLevels implements TurnPart {
   /** Returns the highest level that all of these members support, assuming 1 for any not heard from. */
   common(members: readonly { readonly id: MemberId }[]): number {
     return Math.min(...members.map(({ id }) => this.#levelOf(id)));
-  }
-
-  /** Returns the member's name if it may be too old to understand change requests. */
-  nameOfOlder({ configuration }: Raft, id: MemberId | undefined): string | undefined {
-    if (id === undefined || Math.max(configuration.featureLevel, this.#levelOf(id)) >= MEMBERS_LEVEL) return undefined;
-    return configuration.members.find((member) => member.id === id)?.name;
   }
 
   state(): FeatureLevelState {

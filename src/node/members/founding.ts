@@ -219,7 +219,7 @@ export class Founding {
         reason: member.name === own.member.name ? `this is ${member.name} itself` : `it waits for ${own.waitsFor}`,
       };
     }
-    // Earlier versions send no token.
+    // A member without a token matches any token.
     if (question.token !== undefined && own.token !== undefined && question.token !== own.token)
       return { kind: "other", reason: `it waits for a cluster with ${OTHER_TOKEN}` };
     const isNews = other.said?.member.incarnation !== member.incarnation || other.said.holds !== question.holds;

@@ -5,7 +5,6 @@
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import type { Identity, RestoredBackup } from "../context/node-context.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
-import { withFeatureLevel } from "../../core/raft/message.ts";
 import { EngineError } from "../../errors.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import { newerFeatureLevel } from "../../storage/storage-failure.ts";
@@ -31,8 +30,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
       },
     );
   }
-  const { memberId, name, clusterId, incarnation, bootstrap, phase, ...more } = value;
-  const founding = value.founding === undefined ? undefined : withFeatureLevel(value.founding);
+  const { memberId, name, clusterId, incarnation, bootstrap, phase, founding, ...more } = value;
   const { state, joinedIndex, advertised, hasWrongData, hasAuth, removedFrom, restored } = more;
   const found = founding?.configuration.featureLevel ?? 1;
   if (found > FEATURE_LEVEL) throw newerFeatureLevel("the data directory", { found });

@@ -21,7 +21,7 @@
  *   2. C'' replaces C. The request from C' then arrives while C'' is briefly down.
  *   3. The request names C, which is no longer a member, so it has no effect.
  */
-import { FEATURE_LEVEL, MEMBERS_LEVEL } from "../../core/levels.ts";
+import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import { isJoint } from "../../core/raft/membership.ts";
@@ -34,7 +34,7 @@ import { randomId, type Random } from "../../host/random.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import { tooOld } from "./feature-levels.ts";
 import type { LostDisks } from "./lost-disks.ts";
-import { isActive, NOT_UPGRADED } from "./member-changes.ts";
+import { isActive } from "./member-changes.ts";
 import {
   decodeJoinAnswer,
   decodeJoinQuestion,
@@ -177,7 +177,6 @@ function refusalOf(
   const { configuration } = raft;
   const { members, featureLevel: wanted } = configuration;
   if (featureLevel < wanted) return tooOld(wanted, featureLevel);
-  if (wanted < MEMBERS_LEVEL) return NOT_UPGRADED;
   const added = addedAt(configuration, record);
   const isAtItsPlace = (member: MemberRecord): boolean =>
     sharePlace(member.peerAddress, record.peerAddress) && isThere(member.id);

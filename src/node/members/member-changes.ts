@@ -19,7 +19,6 @@
  *   2. B is elected with A's vote. B and C know only each other's old addresses.
  *   3. C therefore broadcasts its move, and A relays it to B.
  */
-import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
 import type { Configuration, MemberId, MemberRecord } from "../../core/raft/configuration.ts";
 import { isJoint, type ClusterChange, type ConfigurationChange, type MemberChange } from "../../core/raft/membership.ts";
@@ -50,10 +49,6 @@ const OWN_CALL: CallId = 0;
 const OWN_RETRY_MS = 5_000;
 /** Learners are promoted automatically up to this many voters. More would increase write latency. */
 const VOTERS_MAX = 5;
-
-/** A member added at level 1 could not be downgraded along with the others. */
-export const NOT_UPGRADED =
-  "the cluster takes new members only after its upgrade is finished (`d-engine upgrade finish`); remove members that are lost first";
 
 interface PendingChange {
   readonly change: ClusterChange;
@@ -139,14 +134,12 @@ export class MemberChanges implements TurnPart, PendingCalls {
     const { options, bootId, send } = this.#context;
     const { leader, configuration } = raft;
     pending.askAt = now + options.heartbeatMs;
-    const older = this.#levels.nameOfOlder(raft, pending.change.what === "repair" ? pending.change.id : leader);
-    if (older !== undefined) return this.#refuse(call, `an older version still runs on ${older}`);
     if (pending.change.what === "repair") return this.#askRepair(call, pending.change, raft);
     if (leader !== raft.id) {
       pending.wasAsked = true;
       const frame = encodeChangeMember({ bootId, request: call, change: pending.change });
       const asked = configuration.members.filter(({ id }) => (leader === undefined ? id !== raft.id : id === leader));
-      for (const { id } of asked) if (this.#levels.nameOfOlder(raft, id) === undefined) send(id, "urgent", frame);
+      for (const { id } of asked) send(id, "urgent", frame);
       return;
     }
     const refusal = this.#propose(raft, pending.change);
@@ -334,8 +327,8 @@ export function isAddedAs(member: MemberRecord, { peerAddress, promotable }: Omi
 }
 
 function add(raft: Raft, { id, peerAddress, promotable }: Addition): string | undefined {
-  const { incoming, learners, members, featureLevel } = raft.configuration;
-  const refusal = featureLevel < MEMBERS_LEVEL ? NOT_UPGRADED : takenBy(members, peerAddress);
+  const { incoming, learners, members } = raft.configuration;
+  const refusal = takenBy(members, peerAddress);
   if (refusal !== undefined) return refusal;
   if (members.length >= MEMBERS_MAX) return `there are ${MEMBERS_MAX} members already`;
   const added: MemberRecord = { id, name: "", peerAddress, clientAddresses: [], incarnation: "", promotable, isAdded: true };

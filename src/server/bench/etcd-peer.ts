@@ -44,7 +44,7 @@ export function findEtcd(directory: string): Side | undefined {
   return program === undefined ? undefined : { name: "etcd", program };
 }
 
-/** Returns the version, for example "3.4.23" or "0.1.0". */
+/** Returns the version, for example "3.4.23" or "0.2.0". */
 export function versionOf({ name, program }: Side): string {
   const [command = "", ...args] = name === "etcd" ? [program] : [process.execPath, program];
   const { stdout } = spawnSync(command, [...args, "--version"], { encoding: "utf8" });

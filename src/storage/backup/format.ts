@@ -67,9 +67,7 @@ export function backupPaddingBytes(bytesBefore: number): number {
 /** Returns undefined if the value is not a description. */
 export function readBackupDescription(value: unknown): BackupDescription | undefined {
   if (typeof value !== "object" || value === null) return undefined;
-  const { clusterId, revision, compactRevision, index, clockMs } = value as Partial<BackupDescription>;
-  // Version 0.1 omitted these two.
-  const { featureLevel = 1, writtenBy = "0.1.0" } = value as Partial<BackupDescription>;
+  const { clusterId, revision, compactRevision, index, clockMs, featureLevel, writtenBy } = value as Partial<BackupDescription>;
   if (typeof clusterId !== "string" || !/^[0-9a-f]{16}$/.test(clusterId)) return undefined;
   if (!isCount(revision) || revision < 1 || !isCount(compactRevision) || compactRevision > revision) return undefined;
   if (!isCount(index) || index < 1) return undefined;

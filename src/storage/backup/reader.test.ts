@@ -13,7 +13,7 @@ const description: BackupDescription = {
   index: 11,
   clockMs: 1003.5,
   featureLevel: 1,
-  writtenBy: "0.1.0",
+  writtenBy: "0.2.0",
 };
 
 function write(slices: readonly Uint8Array[]): Uint8Array {

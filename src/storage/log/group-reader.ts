@@ -4,7 +4,15 @@
  * reduces GC pressure.
  */
 import type { FileSystem } from "../../host/file-system.ts";
-import { GROUP_HEADER_BYTES, GroupBuffer, decodeGroup, readGroupHeader, storedBytes, verifyGroup } from "./log-format.ts";
+import {
+  GROUP_HEADER_BYTES,
+  GroupBuffer,
+  LOG_FORMAT_VERSION,
+  decodeGroup,
+  readGroupHeader,
+  storedBytes,
+  verifyGroup,
+} from "./log-format.ts";
 import { describeBytes, type Segment } from "./segment.ts";
 import { corrupt } from "../storage-failure.ts";
 
@@ -38,8 +46,8 @@ export class GroupReader {
       const header = readGroupHeader(this.#header);
       const bad = (): Error =>
         corrupt({ path: segment.path, offset, expected: "the group written here", found: describeBytes(this.#header) });
-      const length = storedBytes(segment.version, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0));
-      if (header?.version !== segment.version || offset + length > segment.usedBytes) throw bad();
+      const length = storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0));
+      if (header?.version !== LOG_FORMAT_VERSION || offset + length > segment.usedBytes) throw bad();
       const stored = this.#stored.take(length);
       file.read(stored, offset);
       const group = decodeGroup(header, stored, this.#decoded);

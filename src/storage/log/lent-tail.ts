@@ -21,6 +21,7 @@ import { FileError, type FileHandle, type FileSystem } from "../../host/file-sys
 import {
   GROUP_HEADER_BYTES,
   GroupBuffer,
+  LOG_FORMAT_VERSION,
   RECORD_ENTRY,
   encodeGroup,
   roundUpToSector,
@@ -34,7 +35,6 @@ export interface LogTail {
   readonly path: string;
   readonly segment: number;
   readonly nonce: number;
-  readonly version: number;
   readonly offset: number;
   readonly end: number;
   /** The number of the last group before `offset`. */
@@ -136,7 +136,7 @@ export class LentTail {
   write(entries: readonly Entry[], recordBytes: number): boolean {
     const loan = this.#loan;
     if (loan === undefined) return false;
-    const bytes = roundUpToSector(storedBytes(loan.tail.version, GROUP_HEADER_BYTES + recordBytes));
+    const bytes = roundUpToSector(storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + recordBytes));
     if (loan.offset + bytes > loan.end) return false;
     const { fileSystem } = this.#host;
     const group = this.#encode(loan, entries);
@@ -190,7 +190,7 @@ export class LentTail {
       at += record.byteLength;
     }
     const place = { segment: tail.segment, nonce: tail.nonce, offset };
-    const group = { place, kind: "data", number: groupNumber + 1, version: tail.version } as const;
+    const group = { place, kind: "data", number: groupNumber + 1, version: LOG_FORMAT_VERSION } as const;
     return encodeGroup(group, [this.#buffer.subarray(0, at)], this.#encoded);
   }
 

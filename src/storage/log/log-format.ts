@@ -17,7 +17,7 @@
  *   24  u32  nonce of the segment
  *   28  u32  zero
  *
- * Since version 2, a group is stored in pieces of 504 bytes, and each sector ends with a stamp:
+ * In the log, a group is stored in pieces of 504 bytes, and each sector ends with a stamp:
  *
  *   504  u32  nonce of the segment
  *   508  u32  nonce XOR a hash of the sector's position; complemented in the group's last sector
@@ -34,8 +34,8 @@ import { crc32 } from "node:zlib";
 
 export const SECTOR_BYTES = 512;
 export const LOG_FORMAT_VERSION = 2;
-/** The version without stamps. Record stores use it, and so do logs below STAMPS_LEVEL. */
-export const UNSTAMPED_VERSION = 1;
+/** The groups of a record store have no stamps, because their parts record what was synced. */
+export const STORE_FORMAT_VERSION = 1;
 const STAMP_AT = SECTOR_BYTES - 8;
 export const GROUP_HEADER_BYTES = 32;
 export const LOG_RECORD_HEADER_BYTES = 8;
@@ -77,7 +77,7 @@ export interface NewGroup {
   readonly place: GroupPlace;
   readonly kind: GroupKind;
   readonly number: number;
-  /** Default: UNSTAMPED_VERSION. */
+  /** Default: STORE_FORMAT_VERSION. */
   readonly version?: number;
 }
 
@@ -100,7 +100,7 @@ export function sealGroup(group: NewGroup, bytes: Uint8Array): void {
   const view = new DataView(bytes.buffer, bytes.byteOffset, GROUP_HEADER_BYTES);
   const recordBytes = bytes.byteLength - GROUP_HEADER_BYTES;
   view.setUint32(0, MAGIC, true);
-  view.setUint8(4, group.version ?? UNSTAMPED_VERSION);
+  view.setUint8(4, group.version ?? STORE_FORMAT_VERSION);
   view.setUint8(5, group.kind === "head" ? 1 : 2);
   view.setUint16(6, 0, true);
   view.setUint32(8, recordBytes, true);
@@ -128,7 +128,7 @@ export class GroupBuffer {
 
 /** Returns the number of bytes that are written for a group of this length, header included. */
 export function storedBytes(version: number, groupBytes: number): number {
-  return version === UNSTAMPED_VERSION ? groupBytes : Math.ceil(groupBytes / STAMP_AT) * SECTOR_BYTES;
+  return version === STORE_FORMAT_VERSION ? groupBytes : Math.ceil(groupBytes / STAMP_AT) * SECTOR_BYTES;
 }
 
 /**
@@ -145,7 +145,7 @@ export function encodeGroup(group: Required<NewGroup>, parts: readonly Uint8Arra
     at += part.byteLength;
   }
   sealGroup(group, stored.subarray(0, bytes));
-  if (group.version === UNSTAMPED_VERSION) return stored;
+  if (group.version === STORE_FORMAT_VERSION) return stored;
   stored.fill(0, bytes);
   const view = new DataView(stored.buffer, stored.byteOffset, stored.byteLength);
   const { nonce, offset } = group.place;
@@ -167,7 +167,7 @@ export function encodeGroup(group: Required<NewGroup>, parts: readonly Uint8Arra
  */
 export function decodeGroup(header: GroupHeader, stored: Uint8Array, buffer: GroupBuffer): Uint8Array {
   const bytes = GROUP_HEADER_BYTES + header.recordBytes;
-  if (header.version === UNSTAMPED_VERSION || bytes <= STAMP_AT) return stored.subarray(0, bytes);
+  if (header.version === STORE_FORMAT_VERSION || bytes <= STAMP_AT) return stored.subarray(0, bytes);
   const group = buffer.take(storedBytes(header.version, bytes));
   group.set(stored.subarray(0, group.byteLength));
   for (let sector = 1; sector * STAMP_AT < bytes; sector++)

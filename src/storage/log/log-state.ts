@@ -7,7 +7,7 @@
 import { decodeJson, encodeText } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
 import { entryFeatureLevel } from "../../core/raft/entry.ts";
-import { withFeatureLevel, type SnapshotMeta } from "../../core/raft/message.ts";
+import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Vote } from "../../core/raft/ready.ts";
 import { TermRuns } from "./term-runs.ts";
 import { RECORD_BASE, RECORD_ENTRY, LOG_RECORD_HEADER_BYTES, RECORD_VOTE, writeRecordHeader } from "./log-format.ts";
@@ -178,7 +178,7 @@ function readBase(value: unknown): LogBase | undefined {
   const base = value as { meta?: unknown; store?: unknown } | undefined;
   if (typeof base !== "object" || base === null || !isSnapshotMeta(base.meta)) return undefined;
   if (base.store !== null && (typeof base.store !== "string" || !STORE_NAME.test(base.store))) return undefined;
-  return { meta: withFeatureLevel(base.meta), store: base.store };
+  return { meta: base.meta, store: base.store };
 }
 
 export function readSegmentHead(value: object | undefined): SegmentHead | undefined {

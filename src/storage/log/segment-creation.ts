@@ -5,7 +5,7 @@
  */
 import type { FileHandle, FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
-import { GroupBuffer, RECORD_HEAD, encodeGroup, jsonGroup, roundUpToSector } from "./log-format.ts";
+import { GroupBuffer, LOG_FORMAT_VERSION, RECORD_HEAD, encodeGroup, jsonGroup, roundUpToSector } from "./log-format.ts";
 import type { SegmentHead } from "./log-state.ts";
 import { segmentPath, type Segment } from "./segment.ts";
 import { isNoSpace } from "../storage-failure.ts";
@@ -27,7 +27,6 @@ export const HEAD_TEMP_NAME = "head.tmp";
 export interface NewSegment<Head extends { readonly segment: number }> {
   readonly head: Head;
   readonly groupNumber: number;
-  readonly version: number;
   /** The path of an existing file to reuse for the segment. If undefined, a new file is created. */
   readonly from?: string | undefined;
   /** Writes more groups after the head, before the rename. Returns their end offset. */
@@ -38,15 +37,19 @@ export interface NewSegment<Head extends { readonly segment: number }> {
 export function createSegment(options: SegmentLogOptions, made: NewSegment<SegmentHead>): Segment {
   const { head } = made;
   const path = segmentPath(options.directory, head.segment);
-  const file = createSegmentFile(options, { ...made, head: { ...head, writtenBy: VERSION } }, { path, kind: RECORD_HEAD });
-  return { ...file, version: made.version, head, mayBeFirst: true };
+  const file = createSegmentFile(
+    options,
+    { ...made, head: { ...head, writtenBy: VERSION } },
+    { path, kind: RECORD_HEAD, version: LOG_FORMAT_VERSION },
+  );
+  return { ...file, head, mayBeFirst: true };
 }
 
 /** Creates a segment file whose head is a record of the given kind. */
 export function createSegmentFile<Head extends { readonly segment: number }>(
   options: Pick<SegmentLogOptions, "fileSystem" | "directory" | "random">,
   made: NewSegment<Head>,
-  { path, kind }: { readonly path: string; readonly kind: number },
+  { path, kind, version }: { readonly path: string; readonly kind: number; readonly version: number },
 ): Pick<Segment, "number" | "path" | "nonce" | "headBytes" | "usedBytes" | "fileBytes"> & { file: FileHandle } {
   const { fileSystem, directory } = options;
   const number = made.head.segment;
@@ -56,9 +59,8 @@ export function createSegmentFile<Head extends { readonly segment: number }>(
   try {
     const nonce = options.random.uint32();
     const place = { segment: number, nonce, offset: 0 };
-    const { groupNumber, version } = made;
     const group = encodeGroup(
-      { place, kind: "head", number: groupNumber, version },
+      { place, kind: "head", number: made.groupNumber, version },
       [jsonGroup(kind, made.head)],
       new GroupBuffer(),
     );

@@ -16,7 +16,6 @@
  * a quarter of the reserved space, so that the record store can be written and old segments then
  * removed.
  */
-import { STAMPS_LEVEL } from "../../core/levels.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { assertInvariant } from "../../errors.ts";
 import { FileError, type FileHandle } from "../../host/file-system.ts";
@@ -29,7 +28,6 @@ import {
   RECORD_BASE,
   RECORD_ENTRY,
   LOG_RECORD_HEADER_BYTES,
-  UNSTAMPED_VERSION,
   decodeGroup,
   encodeGroup,
   jsonGroup,
@@ -132,7 +130,7 @@ export class SegmentLog {
       vote: { term: 0, votedFor: null },
       base,
     };
-    const segment = createSegment(options, { head, groupNumber: 1, version: versionAt(base.meta.configuration.featureLevel) });
+    const segment = createSegment(options, { head, groupNumber: 1 });
     return new SegmentLog(options, {
       state: new LogState(head),
       index: new GroupIndex(),
@@ -222,10 +220,9 @@ export class SegmentLog {
     if (bytes > 0) this.#adopt(bytes);
     if (failure !== undefined) this.#leaveSegment(new FileError(failure));
     if (this.#full) return undefined;
-    this.#upgradeFormat();
-    const { path, number: segment, nonce, version, usedBytes: offset } = this.#current;
+    const { path, number: segment, nonce, usedBytes: offset } = this.#current;
     const end = Math.min(this.#zeroedTo, this.#options.segmentBytes);
-    return { path, segment, nonce, version, offset, end, groupNumber: this.#groupNumber };
+    return { path, segment, nonce, offset, end, groupNumber: this.#groupNumber };
   }
 
   #adopt(bytes: number): void {
@@ -235,7 +232,7 @@ export class SegmentLog {
     for (let at = 0; at < bytes;) {
       const offset = current.usedBytes;
       const header = readGroupHeader(groups.subarray(at));
-      const length = roundUpToSector(storedBytes(current.version, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0)));
+      const length = roundUpToSector(storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0)));
       const isNext = header?.number === this.#groupNumber + 1 && at + length <= bytes;
       const group = isNext ? decodeGroup(header, groups.subarray(at), this.#buffer) : undefined;
       if (group === undefined || !verifyGroup({ segment: current.number, nonce: current.nonce, offset }, group))
@@ -464,29 +461,13 @@ export class SegmentLog {
     this.#spareFile?.close();
   }
 
-  /**
-   * Starts a stamped segment once the cluster's feature level rules out a downgrade. The spares are
-   * removed first, because recovery would mistake their unstamped contents for corruption.
-   */
-  #upgradeFormat(): void {
-    const version = versionAt(this.#state.featureLevel);
-    if (this.#current.version >= version || this.#full) return;
-    const { fileSystem, directory } = this.#options;
-    this.#closeSpare();
-    for (const name of [SPARE_NAME, SPARE_NEXT_NAME]) fileSystem.remove(`${directory}/${name}`);
-    this.#spareBytes = 0;
-    this.#hasNextSpare = false;
-    this.#roll(this.#nextHead(), version);
-  }
-
   #writeGroup(parts: readonly Uint8Array[]): void {
-    this.#upgradeFormat();
     let bytes = 0;
     for (const part of parts) bytes += part.byteLength;
     const current = this.#current;
     const fresh = current.usedBytes === current.headBytes;
     // A group larger than a segment gets its own segment.
-    const end = current.usedBytes + storedBytes(current.version, bytes);
+    const end = current.usedBytes + storedBytes(LOG_FORMAT_VERSION, bytes);
     if (end > this.#options.segmentBytes && !fresh) this.#roll(this.#nextHead());
     try {
       this.#writeInto(this.#current, parts);
@@ -509,7 +490,7 @@ export class SegmentLog {
     const offset = current.usedBytes;
     const number = this.#groupNumber + 1;
     const place = { segment: current.number, nonce: current.nonce, offset };
-    const stored = encodeGroup({ place, kind: "data", number, version: current.version }, parts, this.#buffer);
+    const stored = encodeGroup({ place, kind: "data", number, version: LOG_FORMAT_VERSION }, parts, this.#buffer);
     const file = current.file!;
     file.write(stored, offset);
     const began = this.#options.now();
@@ -544,10 +525,10 @@ export class SegmentLog {
     this.#index.push(first, { segment: segment.number, offset });
   }
 
-  #roll(head: SegmentHead, version = this.#current.version): void {
+  #roll(head: SegmentHead): void {
     const previous = this.#current;
     const groupNumber = this.#groupNumber + 1;
-    const segment = this.#createSegment({ head, groupNumber, version });
+    const segment = this.#createSegment({ head, groupNumber });
     this.#groupNumber = groupNumber;
     this.#segments.push(segment);
     this.#zeroedTo = segment.fileBytes;
@@ -581,7 +562,7 @@ export class SegmentLog {
     for (const segment of this.#segments.splice(0, count)) {
       segment.file?.close();
       // On a full disk, free the space instead of recycling the file.
-      const isReusable = segment.fileBytes === segmentBytes && segment.version === this.#current.version;
+      const isReusable = segment.fileBytes === segmentBytes;
       if (!this.#full && !this.#hasNextSpare && isReusable) {
         fileSystem.rename(segment.path, `${directory}/${SPARE_NEXT_NAME}`);
         this.#hasNextSpare = true;
@@ -597,10 +578,6 @@ export class SegmentLog {
     assertInvariant(segment !== undefined, "the index names segments that are there");
     return segment;
   }
-}
-
-function versionAt(featureLevel: number): number {
-  return featureLevel >= STAMPS_LEVEL ? LOG_FORMAT_VERSION : UNSTAMPED_VERSION;
 }
 
 /**

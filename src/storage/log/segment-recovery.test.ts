@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
-import { FEATURE_LEVEL, STAMPS_LEVEL } from "../../core/levels.ts";
+import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { sealEntry, type Entry } from "../../core/raft/entry.ts";
 import { EngineError } from "../../errors.ts";
 import type { SectorFate, SimFileSystem } from "../../testing/simulated/sim-file-system.ts";
@@ -9,12 +9,12 @@ import {
   GroupBuffer,
   LOG_FORMAT_VERSION,
   SECTOR_BYTES,
+  STORE_FORMAT_VERSION,
   encodeGroup,
   readGroupHeader,
   storedBytes,
 } from "./log-format.ts";
 import { entry, meta, nameImage, newSim, openSim, plain, readAll, seededRandom } from "../test/fixture.ts";
-import { PartWriter } from "../records/store-format.ts";
 import { VERSION } from "../../version.ts";
 
 /** Number of bytes in a sector before its stamp. */
@@ -398,35 +398,13 @@ test("a value that contains the bytes of a group is not read as a group", async 
   assert.deepEqual(await openedEntries(fileSystem), expected(PAYLOADS.length));
 });
 
-test("a log gets stamps when its feature level rises, and never reuses an unstamped segment after that", async () => {
-  const fileSystem = newSim();
-  const { storage } = await openSim(fileSystem);
-  const { configuration, ...rest } = meta();
-  await storage.found({ ...rest, configuration: { ...configuration, featureLevel: 1 } });
-  const versions = (): readonly number[] => [
-    ...new Set(segmentsOf(fileSystem).map((path) => readGroupHeader(fileSystem.contents(path))!.version)),
-  ];
-  for (let index = 1; index <= 90; index++) {
-    const featureLevel = index <= 45 ? 1 : STAMPS_LEVEL;
-    const record = entry(index, 1, 900).record;
-    const entries = [sealEntry(record, { index, term: 1, clockMs: index, kind: "command", featureLevel })];
-    await storage.append({ vote: undefined, entries });
-    if (index === 45) assert.deepEqual(versions(), [1], "the previous version can still read it");
-    if (index % 10 === 0) {
-      const store = await storage.createStore();
-      const header = {
-        meta: { ...meta(index, 1), configuration: { ...configuration, featureLevel } },
-        pageBytes: 0,
-        isImage: true,
-      };
-      await store.write(new PartWriter().take(), { last: true, header });
-      await store.name({ resetLog: false });
-      await storage.discard(index);
-    }
-    const reopened = await openSim(fileSystem.durableCopy());
-    assert.equal(reopened.storage.lastIndex, index);
-  }
-  assert.deepEqual(versions(), [LOG_FORMAT_VERSION]);
+test("a log in the format of a record store is INCOMPATIBLE", async () => {
+  const { fileSystem, path } = await written(PAYLOADS);
+  const { nonce, number, recordBytes } = readGroupHeader(fileSystem.contents(path))!;
+  const head = fileSystem.contents(path).slice(0, GROUP_HEADER_BYTES + recordBytes);
+  const group = { place: { segment: 1, nonce, offset: 0 }, kind: "head", number, version: STORE_FORMAT_VERSION } as const;
+  fileSystem.open(path, "write").write(encodeGroup(group, [head], new GroupBuffer()), 0);
+  assert.equal((await openError(fileSystem)).code, "INCOMPATIBLE");
 });
 
 /** Returns a disk that lost power after a group of `sectors` sectors was written but before it was synced. */

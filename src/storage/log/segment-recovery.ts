@@ -27,17 +27,7 @@ import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
 import type { FileHandle } from "../../host/file-system.ts";
 import { GroupIndex } from "./group-index.ts";
-import {
-  GROUP_HEADER_BYTES,
-  GroupBuffer,
-  LOG_FORMAT_VERSION,
-  SECTOR_BYTES,
-  UNSTAMPED_VERSION,
-  encodeGroup,
-  sectorState,
-  wholeSectors,
-  type GroupPlace,
-} from "./log-format.ts";
+import { GROUP_HEADER_BYTES, GroupBuffer, LOG_FORMAT_VERSION, encodeGroup, wholeSectors, type GroupPlace } from "./log-format.ts";
 import { LogState, type RecordObserver, type SegmentHead } from "./log-state.ts";
 import { createSegment, type SegmentLogOptions } from "./segment-creation.ts";
 import { FILL_SLICE_BYTES, SPARE_NAME, SPARE_NEXT_NAME, SegmentLog } from "./segment-log.ts";
@@ -81,7 +71,6 @@ interface ChainLink {
   readonly groupNumber: number;
   readonly headBytes: number;
   readonly nonce: number;
-  readonly version: number;
   readonly fileBytes: number;
 }
 
@@ -106,7 +95,7 @@ export function recoverLog(
   if (numbers.length === 0) {
     if (loadShutdownRecord(fileSystem, directory) > 0)
       throw corrupt({ path: directory, offset: 0, expected: "the log of the last clean shutdown", found: "no segment" });
-    return { log: undefined, spareBytes: keptSpareBytes(options, LOG_FORMAT_VERSION), tailFrom: 0, configurationEntries: [] };
+    return { log: undefined, spareBytes: keptSpareBytes(options), tailFrom: 0, configurationEntries: [] };
   }
 
   const { chain, superseded } = findChain(options, numbers);
@@ -136,7 +125,6 @@ export function recoverLog(
       number: link.number,
       path: segmentPath(directory, link.number),
       nonce: link.nonce,
-      version: link.version,
       head: link.head,
       headBytes: link.headBytes,
       usedBytes: link.headBytes,
@@ -195,7 +183,7 @@ export function recoverLog(
   for (const number of superseded) fileSystem.remove(segmentPath(directory, number));
   const old = segments[segments.length - 1]!;
   if (tornBytes > 0) wanted.onDiscarded?.({ of: "log", path: old.path, offset: old.usedBytes, bytes: tornBytes });
-  let spareBytes = keptSpareBytes(options, old.version);
+  let spareBytes = keptSpareBytes(options);
   const { segment, copied, ...left } = renewEnd(options, { old, groupNumber: last.groupNumber, end, spareBytes, window });
   spareBytes = left.spareBytes;
   index.move({ segment: old.number, offset: copied.offset }, { segment: segment.number, offset: segment.headBytes });
@@ -251,10 +239,9 @@ function checkTail(
 
 /**
  * Returns the size of the existing spare, or 0. The log fills an incomplete one later. Old groups
- * in it are harmless, because a group is valid only at its own position, but a stamped log cannot
- * reuse an unstamped segment.
+ * in it are harmless, because a group is valid only at its own position.
  */
-function keptSpareBytes(options: SegmentLogOptions, version: number): number {
+function keptSpareBytes(options: SegmentLogOptions): number {
   const { fileSystem, directory, segmentBytes } = options;
   const path = `${directory}/${SPARE_NAME}`;
   // One spare is enough when a log is opened.
@@ -262,11 +249,8 @@ function keptSpareBytes(options: SegmentLogOptions, version: number): number {
   if (!fileSystem.exists(path)) return 0;
   const file = fileSystem.open(path, "read");
   const bytes = file.size();
-  const first = new Uint8Array(SECTOR_BYTES);
-  file.read(first, 0);
   file.close();
-  const isUsable = version === UNSTAMPED_VERSION || sectorState({ nonce: 0, offset: 0 }, first) !== "damaged";
-  if (isUsable && bytes > 0 && bytes <= segmentBytes) return wholeSectors(bytes);
+  if (bytes > 0 && bytes <= segmentBytes) return wholeSectors(bytes);
   fileSystem.remove(path);
   return 0;
 }
@@ -288,7 +272,6 @@ function findChain(options: SegmentLogOptions, numbers: readonly number[]): { ch
         groupNumber: found.number,
         headBytes: found.bytes,
         nonce: reader.nonce,
-        version: reader.version,
         fileBytes: reader.fileBytes,
       });
     } finally {
@@ -361,13 +344,7 @@ function renewEnd(
   const least = end === undefined || end.offset === offset ? all : end;
   const create = (copied: CopiedGroups, from?: string): { segment: Segment; copied: CopiedGroups } => {
     const fill = (file: FileHandle, place: GroupPlace): number => copyGroups(options, { old, copied, file, place, window });
-    const segment = createSegment(options, {
-      head: copied.head,
-      groupNumber: copied.groupNumber,
-      version: old.version,
-      from,
-      fill,
-    });
+    const segment = createSegment(options, { head: copied.head, groupNumber: copied.groupNumber, from, fill });
     segment.mayBeFirst = copied.mayBeFirst;
     return { segment, copied };
   };
@@ -431,7 +408,11 @@ function copyGroups(
       if (stagedBytes + length > staged.byteLength) flush();
       if (length > staged.byteLength) staged = new Uint8Array(length);
       const to = { segment: place.segment, nonce: place.nonce, offset: position + stagedBytes };
-      const stored = encodeGroup({ place: to, kind: "data", number: ++number, version: old.version }, [group.bytes], buffer);
+      const stored = encodeGroup(
+        { place: to, kind: "data", number: ++number, version: LOG_FORMAT_VERSION },
+        [group.bytes],
+        buffer,
+      );
       staged.set(stored, stagedBytes);
       staged.fill(0, stagedBytes + stored.byteLength, stagedBytes + length);
       stagedBytes += length;

@@ -11,7 +11,6 @@ import {
   RECORD_HEAD,
   LOG_RECORD_HEADER_BYTES,
   SECTOR_BYTES,
-  UNSTAMPED_VERSION,
   decodeGroup,
   readGroupHeader,
   roundUpToSector,
@@ -28,8 +27,6 @@ export interface Segment {
   readonly number: number;
   readonly path: string;
   readonly nonce: number;
-  /** The format version of all its groups. */
-  readonly version: number;
   readonly head: SegmentHead;
   /** Offset of the first data group. */
   readonly headBytes: number;
@@ -95,11 +92,10 @@ export class SegmentReader {
   readonly path: string;
   readonly number: number;
   readonly fileBytes: number;
-  /** Both set by headOf(). */
+  /** Set by headOf(). */
   nonce = 0;
-  version = 0;
-  /** The newest format version for this kind of segment. */
-  versionMax: number = LOG_FORMAT_VERSION;
+  /** The format version of this kind of segment. */
+  version: number = LOG_FORMAT_VERSION;
   readonly #file: FileHandle;
   /** Reused for each part of the file, to reduce GC pressure. */
   readonly #memory: ReadWindow;
@@ -141,7 +137,7 @@ export class SegmentReader {
 
   /**
    * Returns a view of the group at `offset`, including its header, or undefined if there is no
-   * valid group. `end` is the offset of the next group. Throws INCOMPATIBLE for a newer format.
+   * valid group. `end` is the offset of the next group. Throws INCOMPATIBLE for another format.
    */
   group(offset: number): { readonly header: GroupHeader; readonly bytes: Uint8Array; readonly end: number } | undefined {
     const header = readGroupHeader(this.view(offset, GROUP_HEADER_BYTES));
@@ -152,7 +148,7 @@ export class SegmentReader {
     if (stored.byteLength < length) return undefined;
     const bytes = decodeGroup(header, stored, this.#memory.decoded);
     if (!verifyGroup({ segment: this.number, nonce: header.nonce, offset }, bytes)) return undefined;
-    if (header.version > this.versionMax) throw newerFormat(this.path, { found: header.version, supported: this.versionMax });
+    if (header.version !== this.version) throw newerFormat(this.path, { found: header.version, supported: this.version });
     return { header, bytes, end: offset + roundUpToSector(length) };
   }
 
@@ -179,7 +175,6 @@ export class SegmentReader {
       throw corrupt({ path: this.path, offset: 0, expected: `head of segment ${this.number}`, found });
     }
     this.nonce = group.header.nonce;
-    this.version = group.header.version;
     return { head, number: group.header.number, bytes: group.end };
   }
 
@@ -189,12 +184,6 @@ export class SegmentReader {
    */
   tornBytes(offset: number, number: number): number | undefined {
     const { nonce } = this;
-    if (this.version === UNSTAMPED_VERSION) {
-      // Without stamps, corruption of the last group is indistinguishable from a torn write.
-      const header = readGroupHeader(this.view(offset, GROUP_HEADER_BYTES));
-      const bytes = header?.nonce === nonce ? GROUP_HEADER_BYTES + header.recordBytes : 0;
-      return this.#hasGroupAfter(offset, number) ? undefined : bytes;
-    }
     // A group that is invalid although none of its sectors is missing may have been acknowledged.
     for (let at = offset; ; at += SECTOR_BYTES) {
       const state = sectorState({ nonce, offset: at }, this.view(at, SECTOR_BYTES));

@@ -4,7 +4,7 @@
  */
 import type { FileHandle, FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
-import { UNSTAMPED_VERSION } from "../log/log-format.ts";
+import { STORE_FORMAT_VERSION } from "../log/log-format.ts";
 import { HEAD_TEMP_NAME, createSegmentFile, type NewSegment } from "../log/segment-creation.ts";
 import { SegmentReader, type ReadWindow } from "../log/segment.ts";
 import type { DiscardedTail } from "../storage-failure.ts";
@@ -72,11 +72,18 @@ export function listStoreSegments(options: SegmentStoreOptions): number[] {
 /** Creates a segment, open for writing. `slot` identifies it in index positions. */
 export function createStoreSegment(
   options: SegmentStoreOptions,
-  { slot, ...made }: Omit<NewSegment<StoreHead>, "from" | "version"> & { readonly slot: number },
+  { slot, ...made }: Omit<NewSegment<StoreHead>, "from"> & { readonly slot: number },
 ): StoreSegment {
   const path = storeSegmentPath(options.directory, made.head.segment);
-  const file = createSegmentFile(options, { ...made, version: UNSTAMPED_VERSION }, { path, kind: RECORD_STORE_HEAD });
+  const file = createSegmentFile(options, made, { path, kind: RECORD_STORE_HEAD, version: STORE_FORMAT_VERSION });
   return { ...file, slot, liveBytes: 0, liveRecords: 0 };
+}
+
+/** Opens a segment for reading, without verifying its head. */
+export function openStoreReader(options: SegmentStoreOptions, number: number, window?: ReadWindow): SegmentReader {
+  const reader = new SegmentReader(options.fileSystem, storeSegmentPath(options.directory, number), number, window);
+  reader.version = STORE_FORMAT_VERSION;
+  return reader;
 }
 
 export interface OpenedStoreSegment {
@@ -91,8 +98,7 @@ export interface OpenedStoreSegment {
  * Opens a segment for reading and verifies its head. Throws CORRUPT, INCOMPATIBLE or a FileError.
  */
 export function openStoreSegment(options: SegmentStoreOptions, number: number, window?: ReadWindow): OpenedStoreSegment {
-  const reader = new SegmentReader(options.fileSystem, storeSegmentPath(options.directory, number), number, window);
-  reader.versionMax = UNSTAMPED_VERSION;
+  const reader = openStoreReader(options, number, window);
   try {
     const { head, bytes, number: groupNumber } = reader.headOf(RECORD_STORE_HEAD, readHead);
     return { reader, head, headBytes: bytes, groupNumber };

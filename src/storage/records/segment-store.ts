@@ -13,7 +13,7 @@
 import { assertInvariant, invalidArgument } from "../../errors.ts";
 import type { FileHandle } from "../../host/file-system.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
-import { ReadWindow, SegmentReader, describeBytes } from "../log/segment.ts";
+import { ReadWindow, type SegmentReader, describeBytes } from "../log/segment.ts";
 import { corrupt } from "../storage-failure.ts";
 import { PendingBatch } from "./pending-batch.ts";
 import { OFFSET_SPAN, OTHER_KEYS_MAX, RecordIndex, type FrozenIndex } from "./record-index.ts";
@@ -29,7 +29,7 @@ import {
   readRecords,
   writePart,
 } from "./store-format.ts";
-import { createStoreSegment, type SegmentStoreOptions, type StoreSegment } from "./segment-store-file.ts";
+import { createStoreSegment, openStoreReader, type SegmentStoreOptions, type StoreSegment } from "./segment-store-file.ts";
 
 export const STORE_SEGMENT_BYTES: number = 32 * 1024 * 1024;
 export const STORE_SEGMENT_BYTES_MIN = 4096;
@@ -343,7 +343,7 @@ export class SegmentStore {
     if (this.#rewriting === undefined) {
       const segment = this.#segments[0]!;
       assertInvariant(segment !== this.#current, "the segment that is written to is not rewritten");
-      const reader = new SegmentReader(this.#options.fileSystem, segment.path, segment.number, this.#rewriteWindow);
+      const reader = openStoreReader(this.#options, segment.number, this.#rewriteWindow);
       reader.nonce = segment.nonce;
       this.#rewriting = { segment, reader, offset: segment.headBytes };
     }

@@ -6,7 +6,7 @@
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
-import { withFeatureLevel, type SnapshotMeta } from "../../core/raft/message.ts";
+import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, assertInvariant, fromWire, invalidArgument } from "../../errors.ts";
 import { AppendGatherer, recordBytes, type Gathered } from "../log/append-gatherer.ts";
@@ -596,7 +596,7 @@ class PortStore implements StateStore {
 function readStoreHeader(bytes: Uint8Array | undefined): StoreHeader | undefined {
   const header = bytes === undefined ? undefined : (decodeJson(bytes) as Partial<StoreHeader> | undefined);
   if (header === undefined || !isSnapshotMeta(header.meta) || !Number.isSafeInteger(header.pageBytes)) return undefined;
-  return { ...(header as StoreHeader), meta: withFeatureLevel(header.meta) };
+  return header as StoreHeader;
 }
 
 function decodeEntries(bytes: Uint8Array): Entry[] {

@@ -743,7 +743,8 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "members of two versions apply an entry according to their own version instead of its feature level",
     edits: [
-      // The second level marks put values, and half of the members support that level.
+      // A second level marks put values, and half of the members support that level.
+      { file: "core/levels.ts", find: "},\n];", replace: '}, { since: "99.0.0", operationMax: 16 }];' },
       kv(
         "machine/machine.ts",
         "this.table.value(kept).slice() : commands.value();",

@@ -2,7 +2,7 @@
  * The encoding of commands, which are concatenated to form the payload of a batch. Each command has
  * its own header and its own result. A batch is not atomic.
  *
- *   u32 length of the whole command | u8 op | u8 flags | u16 0 or MUST_BE_JUDGED
+ *   u32 length of the whole command | u8 op | u8 flags | u16 0
  *   u32 keyBytes | u32 valueBytes | u32 expectedBytes
  *   [f64 ttlMs] [u32 lease, high word | u32 lease, low word]  each if its flag is set
  *   key | value | expected
@@ -14,7 +14,7 @@
  * limits that it enforces are constants, because members with different settings would diverge.
  */
 import { KEY_BYTES_MAX, COMMAND_BYTES_MAX, NARROW_RESULT_BYTES, REQUEST_BYTES_MAX, isTtl, areSessionBounds } from "../limits.ts";
-import { ACCOUNTS_LEVEL, featureLevelOf } from "../../levels.ts";
+import { featureLevelOf } from "../../levels.ts";
 import { type RefusalCode, limitOf, CommandError } from "../refusals.ts";
 import { BATCH_PREFIX_BYTES, writeCallerBytes } from "../../batch.ts";
 import { packAccountChange, type AccountChange } from "../accounts/account-change.ts";
@@ -50,10 +50,10 @@ export const OP_SESSION_OPEN = 13;
 export const OP_SESSION_CLOSE = 14;
 /**
  * Adds to a counter (machine/counter.ts). `value` is the amount, as f64. A TTL or lease applies
- * only if the command creates the key. Requires feature level 2.
+ * only if the command creates the key.
  */
 export const OP_INCREMENT = 15;
-/** `value` is a change to users or roles (accounts/account-change.ts). Requires feature level 2. */
+/** `value` is a change to users or roles (accounts/account-change.ts). */
 export const OP_ACCOUNTS = 16;
 
 export const FLAG_PREV_KV = 1;
@@ -69,13 +69,6 @@ export const FLAG_NO_END = 16;
 export const FLAG_IGNORE_VALUE = 32;
 /** Put: the key keeps its lease, if it has one. */
 export const FLAG_IGNORE_LEASE = 64;
-
-/**
- * Marks commands from engine.as(). Below feature level 2, members ignore callers and would apply
- * such a command as the trusted application. The mark makes members of every version reject it
- * instead.
- */
-const MUST_BE_JUDGED = 1;
 
 export const COMMAND_HEADER_BYTES = 20;
 /** Size of the numeric fields in the value of an OP_NO_SPACE. */
@@ -256,7 +249,6 @@ export class CommandBatch {
   /** Attributes the last command to `caller`. Commands without a caller belong to the application. */
   calledBy(caller: Caller): void {
     (this.#callers ??= new CallerRuns()).add(caller, this.#commands - 1, this.#commands);
-    if (caller.isAlwaysJudged === true) this.#view.setUint16(this.#end - this.#shape.length + 6, MUST_BE_JUDGED, true);
   }
 
   /** Removes the last command, which must not have a caller yet. */
@@ -492,7 +484,7 @@ function packNumbers(...numbers: readonly number[]): Uint8Array {
 
 /** The subset of TxnReader used here, declared locally to avoid an import cycle. */
 interface TxnSource {
-  read(bytes: Uint8Array, view: DataView, at: number, end: number, featureLevel: number): TxnCommand | RefusalCode;
+  read(bytes: Uint8Array, view: DataView, at: number, end: number): TxnCommand | RefusalCode;
 }
 
 /**
@@ -545,7 +537,7 @@ export class CommandReader implements Shape {
     const word = view.getUint32(at + 4, true);
     this.op = word & 0xff;
     this.flags = (word >>> 8) & 0xff;
-    if (word >>> 16 > (this.#featureLevel >= ACCOUNTS_LEVEL ? MUST_BE_JUDGED : 0)) return "unsupported";
+    if (word >>> 16 !== 0) return "unsupported";
     this.keyBytes = view.getUint32(at + 8, true);
     this.valueBytes = view.getUint32(at + 12, true);
     this.expectedBytes = view.getUint32(at + 16, true);
@@ -577,7 +569,7 @@ export class CommandReader implements Shape {
   /** Decodes the value as a transaction that aliases the batch's bytes, or returns why it is invalid. */
   txn(reader: TxnSource): TxnCommand | RefusalCode {
     const at = this.#keyAt + this.keyBytes;
-    return reader.read(this.#bytes, this.#view, at, at + this.valueBytes, this.#featureLevel);
+    return reader.read(this.#bytes, this.#view, at, at + this.valueBytes);
   }
 
   /** Returns the 32-bit word at the given 0-based position in the value. */

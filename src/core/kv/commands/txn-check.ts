@@ -9,7 +9,6 @@
  */
 import { isCount } from "../../count.ts";
 import { compareBytes, intervalOf, type KeyInterval } from "../../bytes.ts";
-import { COUNTERS_LEVEL, FEATURE_LEVEL } from "../../levels.ts";
 import { COMMAND_BYTES_MAX, isTtl, KEY_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
 import type { RefusalCode } from "../refusals.ts";
 import { canonicalLease } from "../table/lease-id.ts";
@@ -21,11 +20,10 @@ import { isOneKey, type TxnCommand, type TxnCompare, type TxnCommandOp, type Txn
  * number of comparisons and the number of operations in each branch. A nested transaction gets what
  * its parent leaves of that limit.
  */
-export function checkTxn(txn: TxnCommand, opsMax: number, featureLevel: number = FEATURE_LEVEL): RefusalCode | undefined {
-  const counted: Counted = { total: 0, puts: 0, deletions: 0, ttls: 0, increments: 0 };
+export function checkTxn(txn: TxnCommand, opsMax: number): RefusalCode | undefined {
+  const counted: Counted = { total: 0, puts: 0, deletions: 0 };
   const fault = checkParts(txn, opsMax, 1, counted);
   if (fault !== undefined) return fault;
-  if (featureLevel < COUNTERS_LEVEL && (counted.ttls > 1 || counted.increments > 0)) return "malformed";
   // Fast path: most transactions have too few writes to touch a key twice.
   if (counted.puts === 0 || (counted.puts === 1 && counted.deletions === 0)) return undefined;
   return writesOf(txn.success) === undefined || writesOf(txn.failure) === undefined ? "duplicateKey" : undefined;
@@ -35,8 +33,6 @@ interface Counted {
   total: number;
   puts: number;
   deletions: number;
-  ttls: number;
-  increments: number;
 }
 
 function checkParts(txn: TxnCommand, opsMax: number, depth: number, counted: Counted): RefusalCode | undefined {
@@ -80,11 +76,9 @@ function checkOp(op: TxnCommandOp, opsLeft: number, depth: number, counted: Coun
   switch (op.kind) {
     case "put":
       counted.puts++;
-      if (op.ttlMs !== undefined) counted.ttls++;
       return checkPut(op);
     case "increment":
       counted.puts++;
-      counted.increments++;
       if (!isKey(op.key)) return "keyBytes";
       return Number.isSafeInteger(op.by) ? checkLease(op, false) : "malformed";
     case "delete":

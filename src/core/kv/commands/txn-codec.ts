@@ -23,7 +23,6 @@
 import { ByteWriter, type KeyInterval } from "../../bytes.ts";
 import { CommandError, limitOf, type RefusalCode } from "../refusals.ts";
 import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
-import { COUNTERS_LEVEL, FEATURE_LEVEL } from "../../levels.ts";
 import {
   AMOUNT_BYTES,
   FLAG_IGNORE_LEASE,
@@ -217,13 +216,7 @@ function upperBound(revision: number | undefined): number {
  * not a valid transaction. Never throws.
  */
 export function readTxn(bytes: Uint8Array): TxnCommand | RefusalCode {
-  return new TxnReader().read(
-    bytes,
-    new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength),
-    0,
-    bytes.length,
-    FEATURE_LEVEL,
-  );
+  return new TxnReader().read(bytes, new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength), 0, bytes.length);
 }
 
 /**
@@ -236,14 +229,12 @@ export class TxnReader {
   #view: DataView = NO_VIEW;
   #at = 0;
   #total = 0;
-  #featureLevel = 1;
 
   /**
    * Decodes the transaction that spans `at` to `end`. `view` must cover all of `bytes`. Returns the
    * transaction, which aliases `bytes`, or the reason that it is invalid.
    */
-  read(bytes: Uint8Array, view: DataView, at: number, end: number, featureLevel: number): TxnCommand | RefusalCode {
-    this.#featureLevel = featureLevel;
+  read(bytes: Uint8Array, view: DataView, at: number, end: number): TxnCommand | RefusalCode {
     this.#bytes = bytes;
     this.#view = view;
     this.#at = at;
@@ -349,7 +340,7 @@ export class TxnReader {
       case KIND_PUT:
         return this.#put(body, end, flags);
       case KIND_INCREMENT:
-        return this.#featureLevel >= COUNTERS_LEVEL ? this.#increment(body, end, flags) : undefined;
+        return this.#increment(body, end, flags);
       case KIND_DELETE:
         return this.#delete(body, end, flags);
       case KIND_GET: {

@@ -44,7 +44,6 @@ export interface TxnPut {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly lease: string | undefined;
-  /** At feature level 1, at most one put per transaction may have a TTL. */
   readonly ttlMs: number | undefined;
   readonly ignoreValue: boolean;
   readonly ignoreLease: boolean;

@@ -17,29 +17,19 @@ const txn =
   (...success: readonly ModelOp[]): Build =>
   (batch) =>
     appendTxn(batch, { compare: [], success, failure: [] });
-const fleeting = (key: string): ModelOp => ({ op: "put", key, value: "", ttlMs: 30 });
 
-function refusalAt(featureLevel: number, build: Build): string | undefined {
+function refusalOf(build: Build): string | undefined {
   const machine = newMachine();
   const commands = batchOf(build).record.subarray(BATCH_PREFIX_BYTES);
-  machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel, commands, count: 1 }, true);
+  machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel: 1, commands, count: 1 }, true);
   while (!machine.step(100));
   const results = new ResultReader(machine.results());
   results.next();
   return results.refusal?.code;
 }
 
-test("a feature level 1 entry allows no increments and only one TTL per transaction", () => {
-  const builds = [alone(1), txn({ op: "increment", key: "n", by: 1 }), txn(fleeting("a"), fleeting("b")), txn(fleeting("a"))];
-  assert.deepEqual(
-    builds.map((build) => refusalAt(1, build)),
-    ["unsupported", "malformed", "malformed", undefined],
-  );
-  for (const build of builds) assert.equal(refusalAt(2, build), undefined);
-});
-
 test("members reject an amount that is not a safe integer", () => {
-  for (const by of [0.5, Number.NaN, Number.POSITIVE_INFINITY, 2 ** 53]) assert.equal(refusalAt(2, alone(by)), "malformed");
+  for (const by of [0.5, Number.NaN, Number.POSITIVE_INFINITY, 2 ** 53]) assert.equal(refusalOf(alone(by)), "malformed");
 });
 
 test("an increment counts as growth and adds no more than the leader estimates", () => {

@@ -10,16 +10,19 @@ test("every command can return a small result, even with no session and no resul
   const table = createTable({ hashSeed: { low: 1, high: 2 } });
   const machine = new KvMachine({ table, history: { revisionsMax: 10, bytesMax: 1 << 20 } });
   machine.boundResults(0);
-  // Each put requests the previous value.
-  const sizes = [4_000, 4_000, 5_000, 4_000, 0];
   const batch = new CommandBatch();
-  for (const bytes of sizes) batch.put(Uint8Array.of(1), new Uint8Array(bytes), { prevKv: true });
+  const rewrite = (bytes: number): void => batch.put(Uint8Array.of(1), new Uint8Array(bytes), { prevKv: true });
+  for (let key = 0; key < 256; key++) batch.put(Uint8Array.of(2, key), new Uint8Array(10));
+  for (const bytes of [3_000, 3_000, 5_000]) rewrite(bytes);
+  // Only this result is long even without its values.
+  batch.deleteRange({ start: Uint8Array.of(2), end: undefined }, { prevKv: true });
+  rewrite(0);
+  const { count } = batch;
   const commands = batch.finish().subarray(BATCH_PREFIX_BYTES);
-  machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel: 1, commands, count: sizes.length }, true);
+  machine.begin({ index: 1, term: 1, clockMs: 0, featureLevel: 1, commands, count }, true);
   while (!machine.step(1_000));
   const reader = new ResultReader(machine.results());
-  assert.deepEqual(
-    sizes.map(() => reader.next() && reader.cut),
-    [false, false, false, true, false],
-  );
+  const areCut = Array.from({ length: count }, () => reader.next() && reader.cut);
+  assert.deepEqual(areCut.slice(256), [false, false, false, true, false]);
+  assert.equal(reader.prevKv()?.value.length, 5_000);
 });

@@ -14,7 +14,6 @@
  * rejection as its result. Applying can pause inside a command after any number of records, but
  * readers see only complete revisions.
  */
-import { CLIENTS_LEVEL, OMITTED_VALUES_LEVEL } from "../../levels.ts";
 import { CLIENT_SESSION_PLACE, CLIENT_SESSIONS_SHARE, EXPIRED_KEYS_MAX } from "../limits.ts";
 import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
@@ -334,7 +333,7 @@ export class KvMachine {
     this.#entry = entry;
     this.#wantAll = wantResults;
     this.#wantResults = wantResults;
-    this.#resultWriter.clear(entry.featureLevel >= OMITTED_VALUES_LEVEL);
+    this.#resultWriter.clear(true);
     this.#clock = Math.max(this.#clock, entry.clockMs);
     this.#revisionBefore = this.#currentRevision;
     this.#commandsDone = 0;
@@ -808,7 +807,7 @@ export class KvMachine {
 
   #beginTxn(entry: MachineEntry, command: number): void {
     const txn = this.#commands.txn(this.#txnReader);
-    const fault = typeof txn === "string" ? txn : checkTxn(txn, TXN_OPS_CEILING, entry.featureLevel);
+    const fault = typeof txn === "string" ? txn : checkTxn(txn, TXN_OPS_CEILING);
     if (fault !== undefined || typeof txn === "string") {
       this.#refuse(fault ?? "malformed", undefined);
       return;
@@ -906,7 +905,7 @@ export class KvMachine {
     if (quota !== undefined && this.data.sessions.countOf(quota.owner) >= quota.max)
       return this.#refuse("userSessionsMax", undefined, quota.max);
     const { high, low } = wordsOfCommand(entry.index, command);
-    const share = command === CLIENT_SESSION_PLACE && entry.featureLevel >= CLIENTS_LEVEL ? CLIENT_SESSIONS_SHARE : 1;
+    const share = command === CLIENT_SESSION_PLACE ? CLIENT_SESSIONS_SHARE : 1;
     const full = this.data.sessions.open({ high, low, ...bounds }, this.#clock, share);
     if (full !== undefined) return this.#refuse(full, undefined);
     this.data.sessions.setOwner(high, low, sessionOwnerOf(this.#caller));

@@ -1,10 +1,9 @@
 import { readFounding, readSnapshot, stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { OMITTED_VALUES_LEVEL } from "../../levels.ts";
 import fc from "fast-check";
 import { BATCH_PREFIX_BYTES, type BatchSession } from "../../batch.ts";
-import { COMMAND_BYTES_MAX, ANSWER_BYTES_KEPT_MAX } from "../limits.ts";
+import { ANSWER_BYTES_KEPT_MAX } from "../limits.ts";
 import type { RefusalCode } from "../refusals.ts";
 import { CommandBatch, OP_DELETE_KEY, OP_PUT } from "../commands/command.ts";
 import { withoutGrowth } from "../commands/no-space.ts";
@@ -23,7 +22,6 @@ interface Id {
 
 /** Two members that apply the same entries. Callers wait for results on only one of them. */
 class Pair {
-  featureLevel = 1;
   asked: KvMachine = new KvMachine({ table: createSimpleTable() });
   silent: KvMachine = new KvMachine({ table: createSimpleTable() });
 
@@ -33,7 +31,7 @@ class Pair {
       index: this.asked.appliedIndex + 1,
       term: 1,
       clockMs,
-      featureLevel: this.featureLevel,
+      featureLevel: 1,
       commands,
       count,
       session,
@@ -279,23 +277,8 @@ test("a batch's session applies to all its commands except session commands", ()
   }
 });
 
-test("only the revision of an oversized response is cached", () => {
+test("a long value is repeated from history, and only the outcome once that is compacted", () => {
   const pair = new Pair();
-  const id = pair.open();
-  const longest = "x".repeat(ANSWER_BYTES_KEPT_MAX);
-  pair.once(id, 1, (batch) => batch.put(bytesOf("a"), bytesOf(longest)));
-  assert.equal(textOf(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value), longest);
-  const again = pair.once(id, 2, (batch) => increment(batch, "2"));
-  assert.deepEqual(again.refusal, { code: "answerNotKept", max: 3, lease: undefined });
-  assert.equal(again.revision, 3);
-  pair.restore();
-  pair.swap();
-  assert.equal(refusalOf(pair.once(id, 2, (batch) => increment(batch, "2"))), "answerNotKept");
-});
-
-test("from level 2 on, a long value is repeated from history, and only the outcome once that is compacted", () => {
-  const pair = new Pair();
-  pair.featureLevel = OMITTED_VALUES_LEVEL;
   const id = pair.open();
   const longest = "x".repeat(ANSWER_BYTES_KEPT_MAX);
   pair.once(id, 1, (batch) => batch.put(bytesOf("a"), bytesOf(longest)));
@@ -313,7 +296,6 @@ test("from level 2 on, a long value is repeated from history, and only the outco
 
 test("only the outcome of a result is remembered if it has too many keys", () => {
   const pair = new Pair();
-  pair.featureLevel = OMITTED_VALUES_LEVEL;
   const id = pair.open();
   const keys = Array.from({ length: 100 }, (_, at) => bytesOf(`key ${at}`));
   for (const key of keys) pair.run((batch) => batch.put(key, key));
@@ -329,22 +311,22 @@ test("only the outcome of a result is remembered if it has too many keys", () =>
 test("a session caches the same responses on a member whose result budget is exhausted", () => {
   const pair = new Pair();
   const id = pair.open(1_024);
-  const large = new CommandBatch(64, COMMAND_BYTES_MAX);
-  large.put(bytesOf("large"), new Uint8Array(COMMAND_BYTES_MAX - 1_000));
-  pair.apply({ record: large.finish(), count: 1 });
-  pair.run((batch) => batch.put(bytesOf("small"), new Uint8Array(4_000)));
-  const get = { kind: "get", key: bytesOf("large"), revision: undefined } as const;
-  const reading = packTxn({ compare: [], success: [get, get, get, get], failure: [] }).slice();
+  const keys = Array.from({ length: 300 }, (_, at) => bytesOf(`key ${at}`));
+  pair.run((batch) => keys.forEach((key) => batch.put(key, key)));
+  pair.run((batch) => batch.put(bytesOf("small"), new Uint8Array(2_000)));
+  const deleteAll = (batch: CommandBatch): void =>
+    batch.deleteRange({ start: bytesOf("k"), end: bytesOf("l") }, { prevKv: true });
+  pair.asked.boundResults(0);
   const results = pair.apply(
     numbered(id, 1, (batch) => {
-      batch.txn(reading);
+      deleteAll(batch);
       batch.put(bytesOf("small"), bytesOf("1"), { prevKv: true });
     }),
   );
-  assert(results.next() && !results.cut, "the first result fits, but takes nearly all the room");
-  assert(results.next() && results.prevKv()!.value.length === 4_000);
-  assert.equal(pair.once(id, 1, (batch) => batch.txn(reading)).cut, true);
-  assert.equal(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value.length, 4_000);
+  assert(results.next() && results.cut, "the first result exceeds the budget");
+  assert(results.next() && results.prevKv()!.value.length === 2_000);
+  assert.equal(refusalOf(pair.once(id, 1, deleteAll)), "answerNotKept");
+  assert.equal(pair.once(id, 2, (batch) => increment(batch, "2")).prevKv()!.value.length, 2_000);
 });
 
 test("a command rejected for lack of space is rejected again on retry", () => {
@@ -442,8 +424,8 @@ test("sessions without a valid checksum are either rejected or yield a usable st
   assert(restoredAnyway > 0);
 });
 
-test("from level 2 on, clients cannot exhaust the sessions reserved for members", () => {
-  for (const [featureLevel, window] of [1, 2].flatMap((level) => [[level, 1] as const, [level, 2_048] as const])) {
+test("clients cannot exhaust the sessions reserved for members", () => {
+  for (const window of [1, 2_048]) {
     const machine = new KvMachine({ table: createSimpleTable() });
     const opens = (owner: "client" | "member"): boolean => {
       const batch = new CommandBatch(256);
@@ -451,7 +433,7 @@ test("from level 2 on, clients cannot exhaust the sessions reserved for members"
       batch.openSession({ window: owner === "client" ? window : 16_384, lifeMs: 10_000 });
       const { count } = batch;
       const commands = batch.finish().subarray(BATCH_PREFIX_BYTES);
-      machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel, commands, count }, true);
+      machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: 1, commands, count }, true);
       while (!machine.step(1));
       const results = new ResultReader(machine.results());
       for (let at = 0; at < count; at++) assert(results.next());
@@ -460,6 +442,6 @@ test("from level 2 on, clients cannot exhaust the sessions reserved for members"
     let clients = 0;
     while (opens("client")) clients++;
     assert.ok(clients > 1_000);
-    for (let members = 0; members < 64; members++) assert.equal(opens("member"), featureLevel === 2);
+    for (let members = 0; members < 64; members++) assert.ok(opens("member"));
   }
 });
