@@ -27,9 +27,9 @@ const NEXT: readonly Edit[] = [
   ...NEXT_EDITS,
   { file: "version.ts", find: `VERSION = "${VERSION}"`, replace: `VERSION = "${NEXT_VERSION}"` },
   {
-    file: "core/kv/machine/machine.ts",
-    find: "this.table.value(kept).slice() : commands.value();",
-    replace: `this.table.value(kept).slice() : commands.op === ${NEXT_PUT} ? Uint8Array.of(...commands.value(), 0x32) : commands.value();`,
+    file: "core/kv/machine/key-commands.ts",
+    find: "undefined : commands.value();",
+    replace: `undefined : commands.op === ${NEXT_PUT} ? Uint8Array.of(...commands.value(), 0x32) : commands.value();`,
   },
 ];
 

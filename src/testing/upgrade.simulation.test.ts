@@ -24,7 +24,7 @@ const NEXT: readonly Edit[] = [
     replace: "const FINISH_UPGRADE_AFTER_MS = 1_000;",
   },
   {
-    file: "core/kv/machine/machine.ts",
+    file: "core/kv/machine/key-commands.ts",
     find: "const isPut = commands.op",
     replace: "globalThis.putsByOperation[commands.op]++; const isPut = commands.op",
   },

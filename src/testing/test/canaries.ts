@@ -746,9 +746,9 @@ export const CANARIES: readonly Canary[] = [
       // A second level marks put values, and half of the members support that level.
       { file: "core/levels.ts", find: "},\n];", replace: '}, { since: "99.0.0", operationMax: 16 }];' },
       kv(
-        "machine/machine.ts",
-        "this.table.value(kept).slice() : commands.value();",
-        "this.table.value(kept).slice() : entry.featureLevel >= 2 ? Uint8Array.of(...commands.value(), 0x32) : commands.value();",
+        "machine/key-commands.ts",
+        "undefined : commands.value();",
+        "undefined : context.featureLevel >= 2 ? Uint8Array.of(...commands.value(), 0x32) : commands.value();",
       ),
       {
         file: "node/consensus/applier.ts",

@@ -20,7 +20,7 @@ export const NEXT_EDITS: readonly Edit[] = [
     replace: `this.#append(this.#featureLevel >= ${NEXT_LEVEL} ? ${NEXT_PUT} : OP_PUT, flags,`,
   },
   {
-    file: "core/kv/machine/machine.ts",
+    file: "core/kv/machine/key-commands.ts",
     find: "const isPut = commands.op === OP_PUT",
     replace: `const isPut = commands.op === ${NEXT_PUT} || commands.op === OP_PUT`,
   },

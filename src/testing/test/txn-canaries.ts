@@ -20,10 +20,10 @@ export const TXN_CANARIES: readonly Canary[] = [
     name: "an increment is applied twice",
     edits: [
       {
-        file: "core/kv/machine/machine.ts",
-        find: "if (this.#wantResults) this.#resultWriter.increment(this.#currentRevision, sum);",
-        replace: `if (this.#wantResults) this.#resultWriter.increment(this.#currentRevision, sum);
-          if (by % 20 === 0) data.put(key, counterBytes(sum + by), ++this.#currentRevision, lease);`,
+        file: "core/kv/machine/key-commands.ts",
+        find: "if (context.wantsResult) context.results.increment(context.revision, writer.sum);",
+        replace: `if (context.wantsResult) context.results.increment(context.revision, writer.sum);
+          if (by % 20 === 0 && writer.prepareIncrement(by) === undefined) writer.apply(++context.revision);`,
       },
     ],
     profile: INCREMENTS,
@@ -33,10 +33,10 @@ export const TXN_CANARIES: readonly Canary[] = [
     name: "a read sees a partially applied transaction",
     edits: [
       {
-        file: "core/kv/machine/machine.ts",
+        file: "core/kv/machine/entry-applier.ts",
         find: "    if (!run.isDone) return budget;\n    this.#txn = undefined;\n",
         replace:
-          "    if (!run.isDone) {\n      this.#currentRevision = run.revision;\n      return budget;\n    }\n    this.#txn = undefined;\n",
+          "    if (!run.isDone) {\n      context.revision = run.revision;\n      return budget;\n    }\n    this.#txn = undefined;\n",
       },
     ],
     profile: TRANSACTIONS,
@@ -178,7 +178,7 @@ export const TXN_CANARIES: readonly Canary[] = [
       {
         file: "core/kv/machine/machine.ts",
         find: `return { refused: "compacted", revision: this.readableFrom };`,
-        replace: `return { refused: "compacted", revision: this.#currentRevision };`,
+        replace: `return { refused: "compacted", revision: this.#context.revision };`,
       },
     ],
     profile: PASTS,

@@ -6,11 +6,35 @@
  * that happens and assigns the revisions.
  */
 import { assert } from "../../assert.ts";
+import type { UserQuota } from "../accounts/user-quota.ts";
+import { LEASES_MAX } from "../limits.ts";
+import type { RefusalCode } from "../refusals.ts";
 import { LEASE_ID_BYTES, leaseIdAt } from "../commands/lease-commands.ts";
 import { LeaseKeys } from "../state/lease-keys.ts";
 import type { ResultWriter } from "../results/result.ts";
 import type { RevisionedData } from "../state/state.ts";
 import type { DeletionCause } from "../table/table.ts";
+
+export interface LeaseRejection {
+  readonly code: RefusalCode;
+  readonly lease: string | undefined;
+  readonly max: number | undefined;
+}
+
+/**
+ * Returns why a command cannot create this lease, which is its `count`th, or undefined. Even the
+ * generated ID of a put's lease can collide, because a client may have chosen that ID earlier.
+ */
+export function checkNewLease(
+  data: RevisionedData,
+  id: string,
+  quota: UserQuota | undefined,
+  count: number,
+): LeaseRejection | undefined {
+  if (data.leases.has(id)) return { code: "leaseExists", lease: id, max: undefined };
+  if (data.leases.count + count > LEASES_MAX) return { code: "leasesMax", lease: undefined, max: undefined };
+  return data.exceedsLeaseQuota(quota, count) ? { code: "userLeasesMax", lease: undefined, max: quota!.max } : undefined;
+}
 
 /** Expires, revokes and renews the leases of one state machine. */
 export class LeaseChanges {

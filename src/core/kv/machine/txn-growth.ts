@@ -27,7 +27,7 @@ export class TxnGrowth {
   }
 
   /** A path never writes a key twice, so each put is measured against the data before the transaction. */
-  put({ key, value, ignoreValue }: TxnPut): void {
+  put({ key, value, ignoreValue }: Pick<TxnPut, "key" | "value" | "ignoreValue">): void {
     if (ignoreValue) return;
     const { keys, bytes } = this.#data.growthOf(key, value.length);
     for (const tally of this.#data.tallies.of(key)) {

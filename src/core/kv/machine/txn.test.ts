@@ -1,5 +1,4 @@
 import { apply as applyBatch, type Build } from "../test/applying.ts";
-import { openPrivates } from "../test/open-privates.ts";
 import { hubOf } from "../test/hub-of.ts";
 import { stateHash } from "../snapshots/writing.ts";
 import assert from "node:assert/strict";
@@ -12,7 +11,7 @@ import { TXN_DEPTH_MAX, TXN_OPS_CEILING } from "../limits.ts";
 import { KvMachine } from "./machine.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { ReadRefused } from "../reads/point-reads.ts";
-import { ResultReader, type ResultWriter } from "../results/result.ts";
+import { ResultReader } from "../results/result.ts";
 import { bytesOf, intervalOf, textOf } from "../test/model.ts";
 import { createSimpleTable } from "../test/simple-table.ts";
 import { appendTxn, txn as anyTxn } from "../test/txn-actions.ts";
@@ -446,18 +445,12 @@ test("a transaction runs once regardless of slicing, and is atomic to readers", 
   }
 });
 
-test("responses beyond the result size limit are omitted and flagged, but the transaction is applied", async () => {
-  const opened = await openPrivates();
-  class SmallResults extends opened.KvMachine {
-    constructor() {
-      super({ table: createSimpleTable() });
-      (this as unknown as { resultWriter: ResultWriter }).resultWriter = new opened.ResultWriter(400);
-    }
-  }
+test("responses beyond the result size limit are omitted and flagged, but the transaction is applied", () => {
   // Each command is granted 7 KiB, whatever the limit is, and only keys cannot be omitted.
   const long = "a".repeat(8_000);
   for (const op of [range("", undefined), get(long), drop(long, true), dropRange("", "z", true)]) {
-    const machine = new SmallResults();
+    const machine = create();
+    machine.boundResults(400);
     run(machine, { success: [put(long, "x")] });
     const result = run(machine, { success: [put("zz", "1"), op, get("zz")] });
     assert.deepEqual([result.cut, result.succeeded, result.revision], [true, true, 3]);

@@ -8,19 +8,18 @@
  * transaction's own earlier writes, and are skipped if no caller on this member is waiting for the
  * results. Read-only transactions run the same code outside the log, at a revision that they pin.
  */
+import { assert } from "../../assert.ts";
 import type { ByteWriter } from "../../bytes.ts";
-import { LEASES_MAX, TXN_KEYS_MAX } from "../limits.ts";
+import { TXN_KEYS_MAX } from "../limits.ts";
 import type { LimitExcess, RefusalCode } from "../refusals.ts";
-import { dueAfter, LEASE_OF_PUT } from "../state/lease-table.ts";
+import { LEASE_OF_PUT } from "../state/lease-table.ts";
 import { RECORD_OVERHEAD_BYTES } from "../table/logical-bytes.ts";
-import type { Caller } from "../accounts/caller.ts";
-import { quotaOf, type UserQuota } from "../accounts/user-quota.ts";
 import { isOmitted, writeResultKv } from "../table/packed-kv.ts";
 import type { Pins } from "../table/pins.ts";
 import { RangeReading } from "../reads/range.ts";
 import type { RangeRequest } from "../commands/range-request.ts";
 import type { RevisionedData } from "../state/state.ts";
-import type { RecordRef, TableCursor } from "../table/table.ts";
+import type { RecordRef, Table } from "../table/table.ts";
 import { KIND_DELETE, KIND_GET, KIND_INCREMENT, KIND_PUT, KIND_RANGE, KIND_TXN } from "../commands/txn-codec.ts";
 import {
   isOneKey,
@@ -30,7 +29,7 @@ import {
   type TxnIncrement,
   type TxnPut,
 } from "../commands/txn-command.ts";
-import { counterBytes, counterSum } from "./counter.ts";
+import { COPIED_BYTES_A_RECORD_LOG2, type KeyWriter, type PreviousSink } from "./key-writer.ts";
 import type { TxnGrowth } from "./txn-growth.ts";
 import { TxnPlanning, type PlannedTxn } from "./txn-plan.ts";
 import { TxnWeight } from "./txn-weight.ts";
@@ -44,13 +43,8 @@ export interface TxnGround {
   readonly revision: number;
   /** The oldest revision that a range may request. */
   readonly readableFrom: number;
-  /** The lease clock reading. */
-  readonly clockMs: number;
-  /** The transaction's position in the log, from which the lease IDs for puts with a TTL are derived. */
-  readonly index: number;
-  readonly command: number;
-  /** Those leases count for this caller. */
-  readonly caller?: Caller | undefined;
+  /** Performs the writes. Undefined for a read-only transaction. */
+  readonly writer: KeyWriter | undefined;
   /** Limit on the total size of the values that the puts keep. */
   readonly keptBytesMax: number;
   /**
@@ -102,11 +96,9 @@ interface LeaseTerms {
 type TxnPhase = "plan" | "check" | "room" | "limits" | "run" | "done";
 
 const NO_FRAMES: OpenTxn[] = [];
-/** Copying this many bytes (2 ** 12) costs about as much as handling one record. */
-const COPIED_BYTES_A_RECORD_LOG2 = 12;
 
 /** Call step() until `isDone` is true. */
-export class TxnRun {
+export class TxnRun implements PreviousSink {
   refusal: TxnRefusal | undefined = undefined;
   /** Whether the transaction has written anything and therefore creates a revision. */
   changed = false;
@@ -129,13 +121,8 @@ export class TxnRun {
   #bytes = 0;
   #keeping = 0;
   #leases: LeaseTerms[] | undefined = undefined;
-  /** The number of puts with a TTL seen so far in the current phase. */
-  #ownLeases = 0;
-  #nthLease = 0;
   /** The extra cost of the current operation, in records. */
   #cost = 0;
-  #deleting: TableCursor | undefined = undefined;
-  #deleted = 0;
   #previous = 0;
   #reading: RangeReading | undefined = undefined;
   #answerAt = 0;
@@ -175,6 +162,12 @@ export class TxnRun {
     return this.#ground.isNewest === undefined;
   }
 
+  get #writer(): KeyWriter {
+    const { writer } = this.#ground;
+    assert(writer !== undefined, "only a transaction in the log writes");
+    return writer;
+  }
+
   /** Processes up to `budget` comparisons, operations and keys, and returns the remaining budget. */
   step(budgetBefore: number): number {
     let budget = budgetBefore;
@@ -190,7 +183,7 @@ export class TxnRun {
         continue;
       }
       if (this.#phase === "limits") budget = this.#judgeGrowth(this.#growth!, budget);
-      else if (this.#deleting !== undefined) budget = this.#deleteKeys(this.#deleting, budget);
+      else if (this.#ground.writer?.isDeleting === true) budget = this.#deleteKeys(budget);
       else if (this.#reading !== undefined) budget = this.#readRange(this.#reading, budget);
       else {
         this.#operate();
@@ -210,8 +203,7 @@ export class TxnRun {
 
   #begin(phase: TxnPhase): void {
     this.#phase = phase;
-    this.#ownLeases = 0;
-    this.#nthLease = 0;
+    this.#ground.writer?.rewind();
     const { root } = this.#planning;
     this.#frames = [{ plan: root, at: 0, nested: 0, answerAt: -1 }];
     if (phase === "run") this.#answers?.u32(root.ops.length);
@@ -227,28 +219,24 @@ export class TxnRun {
     }
     frame.at++;
     if (op.kind === "txn") this.#enter(frame);
-    else if (op.kind === "increment") this.#increment(op);
     else if (this.#phase === "check") this.#check(op);
     else if (this.#phase === "room") this.#measure(op);
     else this.#run(op);
   }
 
   /**
-   * Treats an increment as a put of the sum. Every phase computes the same sum, because no other
-   * operation on the path writes this key.
+   * Prepares a write, or rejects the transaction and returns false. Every phase gets the same
+   * outcome, because no other operation on the path writes this key.
    */
-  #increment({ key, by, lease, ttlMs }: TxnIncrement): void {
-    const { data } = this.#ground;
-    const before = data.live(key);
-    const sum = counterSum(data.table, before, by);
-    if (typeof sum === "string") return this.#refuse(sum);
-    const terms = before === 0 ? { lease, ttlMs, ignoreLease: false } : { lease: undefined, ttlMs: undefined, ignoreLease: true };
-    const put: TxnPut = { kind: "put", key, value: counterBytes(sum), ignoreValue: false, prevKv: false, ...terms };
-    if (this.#phase === "check") return this.#checkPut(put);
-    if (this.#phase === "room") return this.#measure(put);
-    this.#write(put);
-    this.#openAnswer(KIND_INCREMENT);
-    this.#closeAnswer(0, sum);
+  #prepare(op: TxnPut | TxnIncrement): boolean {
+    const writer = this.#writer;
+    writer.select(op.key, op.lease, op.ttlMs);
+    const fault =
+      op.kind === "put"
+        ? writer.preparePut(op.ignoreValue ? undefined : op.value, op.ignoreLease)
+        : writer.prepareIncrement(op.by);
+    if (fault !== undefined) this.#refuse(fault);
+    return fault === undefined;
   }
 
   #enter(frame: OpenTxn): void {
@@ -306,7 +294,7 @@ export class TxnRun {
   }
 
   #check(op: TxnCommandOp): void {
-    if (op.kind === "put") this.#checkPut(op);
+    if (op.kind === "put" || op.kind === "increment") this.#checkWrite(op);
     else if (op.kind === "range") this.#checkRange(op.request);
     else if (op.kind === "delete") this.#growth?.delete(op.where);
   }
@@ -323,112 +311,60 @@ export class TxnRun {
     }
   }
 
-  #checkPut(op: TxnPut): void {
-    const { data, clockMs } = this.#ground;
-    this.#growth?.put(op);
+  #checkWrite(op: TxnPut | TxnIncrement): void {
+    if (!this.#prepare(op)) return;
+    const writer = this.#writer;
+    this.#growth?.put(writer);
     this.#keys++;
-    this.#bytes += RECORD_OVERHEAD_BYTES + op.key.length + op.value.length;
-    if (op.ignoreValue || op.ignoreLease) {
-      const ref = data.live(op.key);
-      if (ref === 0) return this.#refuse("keyNotFound");
-      // Charge the whole value for now. The "room" phase corrects this if necessary.
-      if (op.ignoreValue) {
-        const kept = data.table.valueBytes(ref);
-        this.#bytes += kept;
-        this.#keeping += kept;
-        if (this.#keeping > this.#ground.keptBytesMax) return this.#refuse("keptBytes");
-      }
-    }
-    if (op.lease !== undefined) {
-      if (!data.leases.isLive(op.lease, clockMs)) return this.#refuse("leaseNotFound", op.lease);
-      this.#leases ??= [];
-      this.#leases.push({
-        id: op.lease,
-        ttlMs: data.leases.ttlOf(op.lease)!,
-        dueMs: data.leases.dueOf(op.lease)!,
-        owner: data.leases.ownerOf(op.lease),
-      });
-    } else if (op.ttlMs !== undefined) {
-      const leaseId = this.#nextLeaseId();
-      if (data.leases.has(leaseId)) return this.#refuse("leaseExists", leaseId);
-      if (data.leases.count + this.#ownLeases > LEASES_MAX) return this.#refuse("leasesMax");
-      const quota = this.#leaseQuota;
-      if (data.exceedsLeaseQuota(quota, this.#ownLeases)) return this.#refuse("userLeasesMax", undefined, quota!.max);
-    }
-  }
-
-  get #leaseQuota(): UserQuota | undefined {
-    return quotaOf(this.#ground.data.accounts, this.#ground.caller, "leasesMax");
+    // Charge a kept value in full for now. The "room" phase corrects this if necessary.
+    this.#bytes += RECORD_OVERHEAD_BYTES + writer.key.length + writer.value.length + writer.keptBytes;
+    this.#keeping += writer.keptBytes;
+    if (this.#keeping > this.#ground.keptBytesMax) return this.#refuse("keptBytes");
+    const rejection = writer.checkLease();
+    if (rejection !== undefined) return this.#refuse(rejection.code, rejection.lease, rejection.max);
+    const id = writer.lease;
+    if (id === undefined) return;
+    const { leases } = this.#ground.data;
+    this.#leases ??= [];
+    this.#leases.push({ id, ttlMs: leases.ttlOf(id)!, dueMs: leases.dueOf(id)!, owner: leases.ownerOf(id) });
   }
 
   /** Computes how much the operation grows the data, without crediting the transaction's own deletions. */
   #measure(op: TxnCommandOp): void {
-    if (op.kind !== "put") return;
-    const { data } = this.#ground;
-    const ref = data.live(op.key);
-    if (ref === 0) {
-      this.#keys++;
-      this.#bytes += RECORD_OVERHEAD_BYTES + op.key.length + op.value.length;
-    } else if (!op.ignoreValue) {
-      this.#bytes += Math.max(0, op.value.length - data.table.valueBytes(ref));
-    }
+    if ((op.kind !== "put" && op.kind !== "increment") || !this.#prepare(op)) return;
+    const { key, value } = this.#writer;
+    const { keys, bytes } = this.#ground.data.growthOf(key, value.length);
+    this.#keys += keys;
+    this.#bytes += keys * RECORD_OVERHEAD_BYTES + Math.max(0, bytes);
   }
 
   #run(op: TxnCommandOp): void {
     switch (op.kind) {
       case "put":
-        return this.#put(op);
+      case "increment":
+        return this.#write(op);
       case "delete":
         return this.#delete(op);
       case "get":
         return this.#get(op.key);
       case "range":
         return this.#beginRange(op.request);
-      case "increment":
       case "txn":
     }
   }
 
-  #put(op: TxnPut): void {
-    const replaced = this.#write(op);
-    this.#openAnswer(KIND_PUT);
-    if (op.prevKv && replaced !== 0) this.#answerKv(replaced);
-    this.#closeAnswer(0, 0);
-  }
-
-  /** Returns the record that the put replaced, or 0. */
-  #write(op: TxnPut): RecordRef {
-    const { data, revision, clockMs } = this.#ground;
-    const { table, leases } = data;
-    const before = op.ignoreValue || op.ignoreLease ? data.live(op.key) : 0;
-    // Copy the value, because the put would invalidate a view of it.
-    const value = op.ignoreValue ? table.value(before).slice() : op.value;
-    let lease = op.ignoreLease ? table.lease(before) : op.lease;
-    if (op.lease !== undefined) this.#keepLease(op.lease);
-    if (op.ttlMs !== undefined) {
-      lease = this.#nextLeaseId();
-      leases.add({
-        id: lease,
-        ttlMs: op.ttlMs,
-        dueMs: dueAfter(clockMs, op.ttlMs),
-        kind: LEASE_OF_PUT,
-        owner: this.#leaseQuota?.owner,
-      });
-    }
-    if (op.ignoreValue) {
-      this.keptBytes += value.length;
-      this.#cost += value.length >>> COPIED_BYTES_A_RECORD_LOG2;
-    }
-    const replaced = data.put(op.key, value, revision + 1, lease);
+  #write(op: TxnPut | TxnIncrement): void {
+    const writer = this.#writer;
+    const isPrepared = this.#prepare(op);
+    assert(isPrepared, "a write that passed its checks can be applied");
+    if (writer.lease !== undefined) this.#keepLease(writer.lease);
+    const replaced = writer.apply(this.#ground.revision + 1);
     this.changed = true;
-    return replaced;
-  }
-
-  #nextLeaseId(): string {
-    const { data, index, command } = this.#ground;
-    this.#ownLeases++;
-    this.#nthLease = data.freeNthLease(index, command, this.#nthLease);
-    return data.leaseIdOf(index, command, this.#nthLease++);
+    this.keptBytes += writer.keptBytes;
+    this.#cost += writer.keptBytes >>> COPIED_BYTES_A_RECORD_LOG2;
+    this.#openAnswer(op.kind === "put" ? KIND_PUT : KIND_INCREMENT);
+    if (op.kind === "put" && op.prevKv && replaced !== 0) this.#answerKv(replaced);
+    this.#closeAnswer(0, op.kind === "put" ? 0 : writer.sum);
   }
 
   /**
@@ -443,47 +379,27 @@ export class TxnRun {
     if (terms !== undefined) leases.add({ ...terms, kind: LEASE_OF_PUT });
   }
 
-  #delete(op: TxnDelete): void {
-    const { data } = this.#ground;
+  #delete({ where, prevKv }: TxnDelete): void {
+    const previous = prevKv && this.#answers !== undefined ? this : undefined;
     this.#openAnswer(KIND_DELETE);
-    this.#deleted = 0;
-    if (!isOneKey(op.where)) {
-      this.#deleting = data.table.cursor(op.where, "ascending", "live");
-      return;
-    }
-    const ref = data.live(op.where);
-    if (ref !== 0) this.#deleteRecord(ref, op.prevKv);
-    this.#closeAnswer(0, this.#deleted);
+    if (!isOneKey(where)) return this.#writer.beginDeletion(where, previous);
+    const deleted = this.#writer.deleteKey(where, this.#ground.revision + 1, previous);
+    this.changed ||= deleted > 0;
+    this.#closeAnswer(0, deleted);
   }
 
-  #deleteRecord(ref: RecordRef, prevKv: boolean): void {
-    const { data, revision } = this.#ground;
-    if (prevKv) this.#answerKv(ref);
-    data.delete(ref, revision + 1, "request");
-    this.changed = true;
-    this.#deleted++;
+  #deleteKeys(budgetBefore: number): number {
+    const writer = this.#writer;
+    const budget = writer.deleteSome(budgetBefore, this.#ground.revision + 1);
+    // The writer has charged for the previous values.
+    this.#cost = 0;
+    this.changed ||= writer.deleted > 0;
+    if (!writer.isDeleting) this.#closeAnswer(0, writer.deleted);
+    return budget;
   }
 
-  #deleteKeys(cursor: TableCursor, budgetBefore: number): number {
-    const { prevKv } = this.#current() as TxnDelete;
-    for (let budget = budgetBefore; budget > 0; budget--) {
-      const ref = cursor.next();
-      if (ref === 0) {
-        this.#deleting = undefined;
-        this.#closeAnswer(0, this.#deleted);
-        return budget - 1;
-      }
-      this.#deleteRecord(ref, prevKv);
-      budget -= this.#cost;
-      this.#cost = 0;
-    }
-    return 0;
-  }
-
-  /** Returns the operation in progress. */
-  #current(): TxnCommandOp {
-    const frame = this.#frames.at(-1)!;
-    return frame.plan.ops[frame.at - 1]!;
+  addPrevious(_table: Table, ref: RecordRef): void {
+    this.#answerKv(ref);
   }
 
   #get(key: Uint8Array): void {

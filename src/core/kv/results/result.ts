@@ -68,7 +68,7 @@ export class ResultWriter {
   #mayOmit = false;
   /** The results before the last command, which do not count against its limit. */
   #earlierBytes = 0;
-  /** Some result since clear() lacks values. */
+  /** Some result since beginEntry() lacks values. */
   omitsValues = false;
   /**
    * Size limit for an entry's results, beyond which large parts are omitted. See beginAnswer() for
@@ -291,9 +291,9 @@ export class ResultWriter {
     return results.buffer.byteLength > 2 * results.length + SPARE_BYTES_MAX ? results.slice() : results;
   }
 
-  /** Removes results that nobody has taken. With `mayOmit`, the next ones omit long values. */
-  clear(mayOmit = false): void {
-    this.#mayOmit = mayOmit;
+  /** Starts the results of a log entry, which omit long values. Removes any that nobody has taken. */
+  beginEntry(): void {
+    this.#mayOmit = true;
     this.#earlierBytes = 0;
     this.omitsValues = false;
     this.#writer.length = 0;

@@ -1,5 +1,7 @@
 /** State machine mutants with one bug each. The model-agreement property must reject all of them. */
 import { hubOf } from "./hub-of.ts";
+import { OP_DELETE_KEY } from "../commands/command.ts";
+import type { CommandContext } from "../machine/command-context.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import { SESSION_ANSWERED, SESSION_APPLY } from "../state/session-table.ts";
 import type { RecordRef, Table } from "../table/table.ts";
@@ -48,6 +50,14 @@ function field<T>(object: unknown, name: string): T {
   return found as T;
 }
 
+function applierOf(machine: KvMachine): object {
+  return field(machine, "applier");
+}
+
+function contextOf(machine: KvMachine): CommandContext {
+  return field(machine, "context");
+}
+
 interface Front {
   readonly underWay: number;
   readonly nextRevision: number;
@@ -88,12 +98,11 @@ class ReadsTheNewest extends SimpleTable {
 
 /** Applies `spoil` to each transaction as it begins. */
 function onTxn(machine: KvMachine, spoil: (run: object) => void): void {
-  const begin = method(machine, "beginTxn");
-  (machine as unknown as Record<string, unknown>)["beginTxn"] = (...args: unknown[]) => {
-    begin(...args);
-    const run = (machine as unknown as { readonly txn: object | undefined }).txn;
+  replace(applierOf(machine), "beginTxn", (original) => () => {
+    original();
+    const run = (applierOf(machine) as { readonly txn?: object }).txn;
     if (run !== undefined) spoil(run);
-  };
+  });
 }
 
 interface LatePlan {
@@ -271,10 +280,10 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "deleting a missing key adds a revision",
     spoil: (machine) =>
-      replace(machine, "deleteKey", (original) => () => {
+      replace(applierOf(machine), "execute", (original) => () => {
         const before = machine.revision;
         original();
-        if (machine.revision === before) (machine as unknown as { currentRevision: number }).currentRevision++;
+        if (contextOf(machine).commands.op === OP_DELETE_KEY && machine.revision === before) contextOf(machine).revision++;
       }),
   },
   {
@@ -320,7 +329,7 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "watchers receive events before their revision is complete",
     spoil: (machine) => {
-      const get = (): number => field<number>(machine, "currentRevision") + (machine.applying ? 1 : 0);
+      const get = (): number => contextOf(machine).revision + (machine.applying ? 1 : 0);
       Object.defineProperty(machine, "revision", { get });
     },
   },
@@ -411,22 +420,21 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a revocation deletes its keys at several revisions",
     spoil: (machine) =>
-      replace(machine, "endLease", (original) => (budget) => {
-        const changes = field<{ deleted: number; cause: string }>(machine, "leaseChanges");
+      replace(applierOf(machine), "endLease", (original) => (budget) => {
+        const changes = field<{ deleted: number; cause: string }>(applierOf(machine), "leaseChanges");
         const before = changes.deleted;
         const left = original(Math.min(budget as number, 2));
-        const own = machine as unknown as { currentRevision: number };
         if (changes.cause === "revocation" && changes.deleted > before && field<boolean>(changes, "isEnding"))
-          own.currentRevision++;
+          contextOf(machine).revision++;
         return left;
       }),
   },
   {
     name: "an ended lease's keys are deleted out of order",
     spoil: (machine) =>
-      replace(field(machine, "leaseChanges"), "beginEnding", (original) => (id, cause) => {
+      replace(field(applierOf(machine), "leaseChanges"), "beginEnding", (original) => (id, cause) => {
         original(id, cause);
-        (field(machine, "leaseChanges") as { keys: { sorted: boolean } }).keys.sorted = true;
+        (field(applierOf(machine), "leaseChanges") as { keys: { sorted: boolean } }).keys.sorted = true;
       }),
   },
   {
@@ -436,7 +444,7 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a transaction repeats an operation after a pause",
     spoil: (machine) =>
-      replace(machine, "runTxn", (original) => (run, budget) => {
+      replace(applierOf(machine), "runTxn", (original) => (run, budget) => {
         const { phase } = run as { readonly phase: string };
         const left = original(run, budget);
         const { frames, isDone } = run as { readonly frames: { at: number }[]; readonly isDone: boolean };
@@ -465,10 +473,9 @@ export const CANARIES: readonly Canary[] = [
   {
     name: "a rejected transaction adds a revision",
     spoil: (machine) =>
-      replace(machine, "runTxn", (original) => (run, budget) => {
+      replace(applierOf(machine), "runTxn", (original) => (run, budget) => {
         const left = original(run, budget);
-        if ((run as { refusal: unknown }).refusal !== undefined)
-          (machine as unknown as { currentRevision: number }).currentRevision++;
+        if ((run as { refusal: unknown }).refusal !== undefined) contextOf(machine).revision++;
         return left;
       }),
   },
@@ -490,7 +497,7 @@ export const CANARIES: readonly Canary[] = [
       onTxn(machine, (run) => {
         let written = 0;
         const { ground } = run as { readonly ground: { readonly revision: number } };
-        replace(run, "put", (original) => (op) => {
+        replace(run, "write", (original) => (op) => {
           if (written++ > 0) (ground as { revision: number }).revision++;
           return original(op);
         });

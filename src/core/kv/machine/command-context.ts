@@ -1,0 +1,60 @@
+/**
+ * The state that the command handlers share. There is one instance per state machine, which is
+ * updated in place, so that applying a command allocates nothing for it.
+ */
+import type { Caller } from "../accounts/caller.ts";
+import { CommandReader } from "../commands/command.ts";
+import type { RefusalCode } from "../refusals.ts";
+import { ResultWriter } from "../results/result.ts";
+import type { RevisionedData } from "../state/state.ts";
+import { KeyWriter, type WritePosition } from "./key-writer.ts";
+import { SessionApplying } from "./session-checks.ts";
+
+export class CommandContext implements WritePosition {
+  readonly data: RevisionedData;
+  /** Positioned at the current command. */
+  readonly commands: CommandReader = new CommandReader();
+  readonly results: ResultWriter = new ResultWriter();
+  readonly sessions: SessionApplying;
+  readonly writer: KeyWriter;
+  /** The revision of the last completed command. */
+  revision = 1;
+  /** The lease clock reading. */
+  clockMs = 0;
+  /** The current entry's index, and the feature level whose rules apply to it (levels.ts). */
+  index = 0;
+  featureLevel = 1;
+  /** The current command's position in its entry, and its caller, which is undefined for the application. */
+  command = 0;
+  caller: Caller | undefined = undefined;
+  /** Whether the current command's result is encoded, if only for its session to cache. */
+  wantsResult = false;
+  /** Total size of the values that this entry's puts have kept. */
+  keptBytes = 0;
+
+  constructor(data: RevisionedData) {
+    this.data = data;
+    this.sessions = new SessionApplying(data.sessions, this.results);
+    this.writer = new KeyWriter(data, this);
+  }
+
+  /** The oldest readable revision, or 1 if nothing has been compacted. */
+  get readableFrom(): number {
+    return Math.min(this.data.ledger.compactRevision + 1, this.revision);
+  }
+
+  /** A session caches a rejection even for a plain put, whose result it otherwise does not need. */
+  get wantsRejection(): boolean {
+    return this.wantsResult || this.sessions.isUnderWay;
+  }
+
+  /** Rejects the current command. */
+  reject(code: RefusalCode, lease?: string, max?: number): void {
+    if (this.wantsRejection) this.results.refuse(this.commands.op, this.revision, code, lease, max);
+  }
+
+  /** Completes a command whose result has no body. */
+  complete(op: number): void {
+    if (this.wantsResult) this.results.done(op, this.revision);
+  }
+}

@@ -1,0 +1,121 @@
+/** The commands that write no keys: history retention, sessions, lease grants and the auth store. */
+import type { BatchSession } from "../../batch.ts";
+import { readAccountChange, type AccountChange } from "../accounts/account-change.ts";
+import { NO_OWNER, sessionOwnerOf, type Caller } from "../accounts/caller.ts";
+import { quotaOf } from "../accounts/user-quota.ts";
+import { OP_COMPACT, OP_FREE_HISTORY, OP_HISTORY_LIMITS, OP_LEASE_GRANT, OP_SESSION_CLOSE } from "../commands/command.ts";
+import { readNoSpace } from "../commands/no-space.ts";
+import { areSessionBounds, CLIENT_SESSION_PLACE, CLIENT_SESSIONS_SHARE } from "../limits.ts";
+import { dueAfter, LEASE_GRANTED } from "../state/lease-table.ts";
+import { areHistoryLimits } from "../table/history-ledger.ts";
+import { wordsOfCommand } from "../table/lease-id.ts";
+import type { CommandContext } from "./command-context.ts";
+import { checkNewLease } from "./lease-changes.ts";
+
+/** Called on each auth store change, before any later revision becomes readable. */
+export type AccountsListener = (change: AccountChange, caller: Caller | undefined) => void;
+
+/** Compacts history: revisions below the command's can no longer be read or watched. */
+export function compact(context: CommandContext): void {
+  const { ledger } = context.data;
+  const revision = context.commands.number(0);
+  if (!Number.isSafeInteger(revision) || revision < 0) return context.reject("malformed");
+  if (revision > context.revision) return context.reject("future", undefined, context.revision);
+  // If nothing has ever been compacted, a no-op compaction is not an error.
+  if (revision <= ledger.compactRevision + 1 && ledger.compactRevision > 0)
+    return context.reject("compacted", undefined, context.readableFrom);
+  ledger.compact(Math.max(0, revision - 1));
+  context.complete(OP_COMPACT);
+}
+
+/**
+ * Discards history through the command's revision, capped at the current one. The current revision
+ * stays readable even if its events are discarded.
+ */
+export function freeHistory(context: CommandContext): void {
+  const { ledger } = context.data;
+  const revision = context.commands.number(0);
+  if (!Number.isSafeInteger(revision) || revision < 0) return context.reject("malformed");
+  const through = Math.min(revision, ledger.lastRevision);
+  if (through > ledger.compactRevision) ledger.compact(through);
+  context.complete(OP_FREE_HISTORY);
+}
+
+export function limitHistory(context: CommandContext): void {
+  const limits = { revisionsMax: context.commands.number(0), bytesMax: context.commands.number(1) };
+  if (!areHistoryLimits(limits)) return context.reject("malformed");
+  context.data.ledger.limit(limits);
+  context.complete(OP_HISTORY_LIMITS);
+}
+
+/**
+ * Opens a session. Like the lease of a put, it takes its ID from the command's position in the log,
+ * so the ID is the same on all members and is never reused.
+ */
+export function openSession(context: CommandContext): void {
+  const { commands, data, caller, command } = context;
+  const bounds = { window: commands.number(0), lifeMs: commands.number(1) };
+  if (!areSessionBounds(bounds)) return context.reject("malformed");
+  const quota = quotaOf(data.accounts, caller, "sessionsMax");
+  if (quota !== undefined && data.sessions.countOf(quota.owner) >= quota.max)
+    return context.reject("userSessionsMax", undefined, quota.max);
+  const { high, low } = wordsOfCommand(context.index, command);
+  const share = command === CLIENT_SESSION_PLACE ? CLIENT_SESSIONS_SHARE : 1;
+  const full = data.sessions.open({ high, low, ...bounds }, context.clockMs, share);
+  if (full !== undefined) return context.reject(full);
+  data.sessions.setOwner(high, low, sessionOwnerOf(caller));
+  if (context.wantsResult) context.results.sessionOpened(context.revision, high, low);
+}
+
+export function closeSession(context: CommandContext): void {
+  const id = { high: context.commands.word(0), low: context.commands.word(1) };
+  if (isForeignSession(context, id) || !context.data.sessions.close(id.high, id.low)) context.reject("sessionGone");
+  else context.complete(OP_SESSION_CLOSE);
+}
+
+/**
+ * Returns whether this client session was opened by a user other than the current caller. Session
+ * IDs are guessable, and a session caches results that only its owner may see.
+ */
+export function isForeignSession({ data, caller }: CommandContext, { high, low }: Pick<BatchSession, "high" | "low">): boolean {
+  return (low & 0xffff) === CLIENT_SESSION_PLACE && data.sessions.ownerOf(high, low) !== sessionOwnerOf(caller);
+}
+
+export function grantLease(context: CommandContext): void {
+  const { data, commands } = context;
+  const { ttlMs } = commands;
+  const id = commands.lease!;
+  const quota = quotaOf(data.accounts, context.caller, "leasesMax");
+  const rejection = checkNewLease(data, id, quota, 1);
+  if (rejection !== undefined) return context.reject(rejection.code, rejection.lease, rejection.max);
+  data.leases.add({ id, ttlMs, dueMs: dueAfter(context.clockMs, ttlMs), kind: LEASE_GRANTED, owner: quota?.owner });
+  context.complete(OP_LEASE_GRANT);
+}
+
+export function changeAccounts(context: CommandContext, onChanged: AccountsListener): void {
+  const { data } = context;
+  const change = readAccountChange(context.commands.value());
+  if (change === undefined) return context.reject("malformed");
+  const refusal = data.accounts.apply(change);
+  if (refusal !== undefined) return context.reject(refusal);
+  if (change.kind !== "logIn" && change.kind !== "logOut") data.tallies.follow();
+  if (change.kind === "deleteUser") disownSessions(context, change.user);
+  onChanged(change, context.caller);
+  if (context.wantsResult) context.results.accountsChanged(context.revision, context.index);
+}
+
+/**
+ * Prevents a future user with the same name from reading the results cached in a deleted user's
+ * sessions. The sessions stay open because the current command may belong to one of them.
+ */
+function disownSessions({ data }: CommandContext, user: string): void {
+  for (const withoutRoot of [false, true]) data.sessions.replaceOwner(sessionOwnerOf({ user, withoutRoot }), NO_OWNER);
+}
+
+/** Responds to a command that the leader replaced with OP_NO_SPACE. */
+export function rejectForSpace(context: CommandContext): void {
+  if (!context.wantsResult) return;
+  const refusal = readNoSpace(context.commands.value());
+  if (refusal === undefined) context.reject("malformed");
+  else context.results.refuseForSpace(context.revision, refusal);
+}

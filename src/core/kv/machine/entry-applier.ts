@@ -1,0 +1,339 @@
+/**
+ * Applies one log entry at a time, in slices. It first expires the leases that are due at the entry's
+ * clock reading, each at its own revision. Each command is then deduplicated (session-checks.ts),
+ * authorized (command-judging.ts) and executed (key-commands.ts, control-commands.ts, txn.ts).
+ *
+ * A command that touches many keys stays in progress across slices. The revision advances only when
+ * it completes, so readers never see a part of it.
+ */
+import { assert } from "../../assert.ts";
+import type { BatchSession } from "../../batch.ts";
+import { accountOf, CallerReader, type Caller } from "../accounts/caller.ts";
+import { refusalOfDenial } from "../accounts/judge.ts";
+import {
+  FLAG_PREV_KV,
+  OP_ACCOUNTS,
+  OP_COMPACT,
+  OP_DELETE_KEY,
+  OP_DELETE_RANGE,
+  OP_FREE_HISTORY,
+  OP_HISTORY_LIMITS,
+  OP_INCREMENT,
+  OP_LEASE_GRANT,
+  OP_LEASE_RENEW,
+  OP_LEASE_REVOKE,
+  OP_NO_SPACE,
+  OP_PUT,
+  OP_SESSION_CLOSE,
+  OP_SESSION_OPEN,
+  OP_TXN,
+} from "../commands/command.ts";
+import { LEASE_ID_BYTES } from "../commands/lease-commands.ts";
+import { checkTxn } from "../commands/txn-check.ts";
+import { TxnReader } from "../commands/txn-codec.ts";
+import { COMMANDS_MAX, EXPIRED_KEYS_MAX, KEPT_BYTES_MAX, TXN_OPS_CEILING } from "../limits.ts";
+import type { Pins } from "../table/pins.ts";
+import type { CommandContext } from "./command-context.ts";
+import { CommandJudging } from "./command-judging.ts";
+import {
+  changeAccounts,
+  closeSession,
+  compact,
+  freeHistory,
+  grantLease,
+  isForeignSession,
+  limitHistory,
+  openSession,
+  rejectForSpace,
+  type AccountsListener,
+} from "./control-commands.ts";
+import { beginDeleteRange, continueDeleteRange, deleteKey, increment, put } from "./key-commands.ts";
+import { COPIED_BYTES_A_RECORD_LOG2 } from "./key-writer.ts";
+import { LeaseChanges } from "./lease-changes.ts";
+import { TxnGrowth } from "./txn-growth.ts";
+import { TxnRun } from "./txn.ts";
+
+/**
+ * A committed entry. `commands` is undefined if it has none, in which case it still advances the
+ * clock. The bytes must not be modified until the entry has been applied.
+ */
+export interface MachineEntry {
+  readonly index: number;
+  readonly term: number;
+  readonly clockMs: number;
+  readonly commands: Uint8Array | undefined;
+  readonly count: number;
+  /** The feature level whose rules apply to this entry (levels.ts). */
+  readonly featureLevel: number;
+  /** The session and sequence numbers of the commands, or undefined if they have no session. */
+  readonly session?: BatchSession | undefined;
+  /** The callers of the commands (accounts/caller.ts). If absent, all commands belong to the application. */
+  readonly callers?: Uint8Array | undefined;
+}
+
+/** One per state machine. Call begin(), then step() until it returns true. */
+export class EntryApplier {
+  /** The entry being applied. */
+  entry: MachineEntry | undefined = undefined;
+  /** The revision before the current or last entry. */
+  revisionBefore = 1;
+  readonly #context: CommandContext;
+  readonly #pins: Pins;
+  readonly #onAccountsChanged: AccountsListener;
+  readonly #callers: CallerReader = new CallerReader();
+  readonly #judging: CommandJudging;
+  readonly #leaseChanges: LeaseChanges;
+  readonly #txnReader: TxnReader = new TxnReader();
+  #txn: TxnRun | undefined = undefined;
+  /** Whether a caller is waiting for this entry's results. */
+  #wantsResults = false;
+  #revisionBeforeCommand = 0;
+  #commandsDone = 0;
+  #expiryDone = false;
+  #expiredKeys = 0;
+
+  constructor(context: CommandContext, pins: Pins, onAccountsChanged: AccountsListener) {
+    this.#context = context;
+    this.#pins = pins;
+    this.#onAccountsChanged = onAccountsChanged;
+    this.#judging = new CommandJudging(context.data);
+    this.#leaseChanges = new LeaseChanges(context.data);
+  }
+
+  /**
+   * Whether a command is partially applied, in which case the table holds records newer than the
+   * current revision.
+   */
+  get isInsideCommand(): boolean {
+    return this.#leaseChanges.isEnding || this.#context.writer.isDeleting || this.#txn !== undefined;
+  }
+
+  begin(entry: MachineEntry, wantsResults: boolean): void {
+    assert(this.entry === undefined, "one entry is applied at a time");
+    const context = this.#context;
+    this.entry = entry;
+    this.revisionBefore = context.revision;
+    this.#wantsResults = wantsResults;
+    this.#commandsDone = 0;
+    this.#expiryDone = false;
+    this.#expiredKeys = 0;
+    this.#callers.open(entry.callers);
+    context.index = entry.index;
+    context.featureLevel = entry.featureLevel;
+    context.clockMs = Math.max(context.clockMs, entry.clockMs);
+    context.wantsResult = wantsResults;
+    context.keptBytes = 0;
+    context.results.beginEntry();
+    context.sessions.beginEntry(entry.session, context.clockMs, wantsResults);
+    if (entry.commands !== undefined) context.commands.open(entry.commands, entry.featureLevel);
+  }
+
+  /** Processes up to `recordsMax` commands and keys. Returns true when the entry is finished. */
+  step(recordsMax: number): boolean {
+    const { entry } = this;
+    const context = this.#context;
+    assert(entry !== undefined, "an entry was begun");
+    let budget = Math.max(1, recordsMax);
+    while (budget > 0) {
+      if (this.#leaseChanges.isEnding) {
+        budget = this.#endLease(budget);
+      } else if (this.#leaseChanges.isRenewing) {
+        budget = this.#renewLeases(budget);
+      } else if (this.#txn !== undefined) {
+        budget = this.#runTxn(this.#txn, budget);
+      } else if (context.writer.isDeleting) {
+        budget = continueDeleteRange(context, budget);
+      } else if (this.#judging.isUnderWay) {
+        budget = this.#judging.step(budget);
+        if (!this.#judging.isUnderWay) this.#execute();
+      } else if (context.data.tallies.isCounting) {
+        budget = context.data.tallies.count(budget);
+      } else if (this.#expiryDone) {
+        const { keptBytes } = context;
+        if (!this.#runCommand(entry)) {
+          this.#finish();
+          return true;
+        }
+        budget -= 1 + ((context.keptBytes - keptBytes) >>> COPIED_BYTES_A_RECORD_LOG2);
+      } else {
+        this.#beginExpiry();
+      }
+    }
+    return false;
+  }
+
+  #finish(): void {
+    const context = this.#context;
+    this.entry = undefined;
+    this.#callers.open(undefined);
+    context.commands.close();
+    context.writer.release();
+    // However low the history limits are, the last entry's changes stay watchable and the current
+    // revision stays readable.
+    context.data.ledger.trim(Math.min(this.revisionBefore, context.revision - 1));
+  }
+
+  #beginExpiry(): void {
+    const { data, clockMs } = this.#context;
+    const id = this.#expiredKeys < EXPIRED_KEYS_MAX ? data.leases.due(clockMs) : undefined;
+    if (id === undefined) this.#expiryDone = true;
+    else this.#leaseChanges.beginEnding(id, "expiry");
+  }
+
+  /** Deletes keys of the lease being removed, all at the same revision. */
+  #endLease(budgetBefore: number): number {
+    const context = this.#context;
+    const leaseChanges = this.#leaseChanges;
+    const budget = leaseChanges.endSome(budgetBefore, context.revision + 1);
+    if (leaseChanges.isEnding) return budget;
+    const { cause, deleted } = leaseChanges;
+    if (deleted > 0) context.revision++;
+    if (cause === "expiry") this.#expiredKeys += Math.max(1, deleted);
+    else context.complete(OP_LEASE_REVOKE);
+    return budget;
+  }
+
+  #renewLeases(budgetBefore: number): number {
+    const { results, wantsResult, clockMs, revision } = this.#context;
+    const budget = this.#leaseChanges.renewSome(budgetBefore, clockMs, wantsResult ? results : undefined);
+    if (!this.#leaseChanges.isRenewing && wantsResult) results.endRenewal(revision);
+    return budget;
+  }
+
+  /** Completes the last command and starts the next. Returns false if there is none. */
+  #runCommand(entry: MachineEntry): boolean {
+    const context = this.#context;
+    const { commands, sessions, results } = context;
+    if (context.caller !== undefined) this.#noteAuthor(context.caller);
+    if (sessions.isUnderWay) {
+      sessions.end(commands.op, context.revision);
+      context.wantsResult = this.#wantsResults;
+    }
+    if (entry.commands === undefined || this.#commandsDone >= Math.min(entry.count, COMMANDS_MAX)) return false;
+    let fault = commands.next();
+    if (fault === "end") return false;
+    context.command = this.#commandsDone++;
+    if (this.#commandsDone === entry.count) results.beginLastCommand();
+    context.caller = this.#callers.next();
+    this.#revisionBeforeCommand = context.revision;
+    if (context.caller !== undefined && entry.session !== undefined && isForeignSession(context, entry.session))
+      fault ??= "sessionGone";
+    if (fault !== undefined) {
+      context.reject(fault);
+      return true;
+    }
+    if (entry.session !== undefined) {
+      // Every member encodes the result for the session to cache, even if no local caller is
+      // waiting. For a plain put, the revision is enough.
+      const isPlain = commands.op === OP_PUT && (commands.flags & FLAG_PREV_KV) === 0;
+      if (!sessions.begin(commands, context.command, isPlain, context.revision)) return true;
+      if (!isPlain) context.wantsResult ||= sessions.isUnderWay;
+    }
+    if (this.#wantsResults && !sessions.isUnderWay) results.beginAnswer(true, false);
+    this.#judging.begin(commands, context.caller);
+    if (!this.#judging.isUnderWay) this.#execute();
+    return true;
+  }
+
+  /** Records the author of the last command's revision. A command writes at most one revision. */
+  #noteAuthor({ user }: Caller): void {
+    const context = this.#context;
+    context.caller = undefined;
+    if (user !== "" && context.revision > this.#revisionBeforeCommand) context.data.authors.note(context.revision, user);
+  }
+
+  /** Executes the current command unless it was denied. */
+  #execute(): void {
+    const context = this.#context;
+    const { denial } = this.#judging;
+    if (denial !== undefined) return context.reject(refusalOfDenial(denial));
+    switch (context.commands.op) {
+      case OP_ACCOUNTS:
+        return changeAccounts(context, this.#onAccountsChanged);
+      case OP_DELETE_RANGE:
+        return beginDeleteRange(context);
+      case OP_DELETE_KEY:
+        return deleteKey(context);
+      case OP_TXN:
+        return this.#beginTxn();
+      case OP_INCREMENT:
+        return increment(context);
+      case OP_COMPACT:
+        return compact(context);
+      case OP_FREE_HISTORY:
+        return freeHistory(context);
+      case OP_HISTORY_LIMITS:
+        return limitHistory(context);
+      case OP_LEASE_GRANT:
+        return grantLease(context);
+      case OP_LEASE_RENEW:
+        return this.#beginRenewal();
+      case OP_LEASE_REVOKE:
+        return this.#beginRevocation();
+      case OP_NO_SPACE:
+        return rejectForSpace(context);
+      case OP_SESSION_OPEN:
+        return openSession(context);
+      case OP_SESSION_CLOSE:
+        return closeSession(context);
+      default:
+        return put(context);
+    }
+  }
+
+  #beginRenewal(): void {
+    const { commands, results, wantsResult } = this.#context;
+    this.#leaseChanges.beginRenewal(commands.value(), this.#judging.deniedLeases);
+    if (wantsResult) results.beginRenewal(commands.valueBytes / LEASE_ID_BYTES);
+  }
+
+  /** A lease that is due but not yet removed can still be revoked, which deletes its keys now. */
+  #beginRevocation(): void {
+    const context = this.#context;
+    const id = context.commands.lease!;
+    if (context.data.leases.has(id)) this.#leaseChanges.beginEnding(id, "revocation");
+    else context.reject("leaseNotFound", id);
+  }
+
+  #beginTxn(): void {
+    const context = this.#context;
+    const { data, results } = context;
+    const txn = context.commands.txn(this.#txnReader);
+    if (typeof txn === "string") return context.reject(txn);
+    const fault = checkTxn(txn, TXN_OPS_CEILING);
+    if (fault !== undefined) return context.reject(fault);
+    const ground = {
+      data,
+      pins: this.#pins,
+      revision: context.revision,
+      readableFrom: context.readableFrom,
+      writer: context.writer,
+      keptBytesMax: KEPT_BYTES_MAX - context.keptBytes,
+      answers: context.wantsResult ? results.beginTxn() : undefined,
+      answersEnd: results.bytesMax,
+      inlineEnd: results.inlineEnd,
+      isNewest: undefined,
+    };
+    this.#txn = new TxnRun(ground, txn, data.tallies.isActive ? new TxnGrowth(data, accountOf(context.caller)) : undefined);
+  }
+
+  #runTxn(run: TxnRun, budgetBefore: number): number {
+    const context = this.#context;
+    const { results } = context;
+    const budget = run.step(budgetBefore);
+    if (!run.isDone) return budget;
+    this.#txn = undefined;
+    context.keptBytes += run.keptBytes;
+    context.revision = run.revision;
+    if (!context.wantsResult) return budget;
+    if (run.refusal === undefined) {
+      results.endTxn(context.revision, run.succeeded, run.cut, run.omitsValues);
+    } else {
+      const { code, lease, max, excess } = run.refusal;
+      results.abandonTxn();
+      if (excess !== undefined) results.refuseForSpace(context.revision, excess);
+      else results.refuse(OP_TXN, context.revision, code, lease, max);
+    }
+    return budget;
+  }
+}

@@ -1,0 +1,201 @@
+/**
+ * Put, increment and delete: the one implementation behind both the single-key commands
+ * (key-commands.ts) and the operations of a transaction (txn.ts). The callers differ in when they
+ * check the preconditions, and in how they encode the results.
+ *
+ * A write has three steps, so that a transaction can check all of its writes before it applies any:
+ * select() and then preparePut() or prepareIncrement(); checkLease(); and apply(). An increment is a
+ * put of the sum.
+ */
+import { assert } from "../../assert.ts";
+import type { KeyInterval } from "../../bytes.ts";
+import type { Caller } from "../accounts/caller.ts";
+import { quotaOf, type UserQuota } from "../accounts/user-quota.ts";
+import type { RefusalCode } from "../refusals.ts";
+import { dueAfter, LEASE_OF_PUT } from "../state/lease-table.ts";
+import type { RevisionedData } from "../state/state.ts";
+import type { RecordRef, Table, TableCursor } from "../table/table.ts";
+import { counterBytes, counterSum } from "./counter.ts";
+import { checkNewLease, type LeaseRejection } from "./lease-changes.ts";
+
+/** Copying this many bytes (2 ** 12) costs about as much as handling one record. */
+export const COPIED_BYTES_A_RECORD_LOG2 = 12;
+
+const NOTHING = new Uint8Array(0);
+
+/** The command that is writing. The leases of its puts take their IDs from its position in the log. */
+export interface WritePosition {
+  readonly index: number;
+  readonly command: number;
+  readonly clockMs: number;
+  readonly caller: Caller | undefined;
+}
+
+/** Receives each record just before it is deleted, for a caller that wants the previous values. */
+export interface PreviousSink {
+  addPrevious(table: Table, ref: RecordRef): void;
+}
+
+/** One per state machine. Its fields describe the current write, so a write allocates nothing here. */
+export class KeyWriter {
+  key: Uint8Array = NOTHING;
+  /** Empty if the key keeps its value. */
+  value: Uint8Array = NOTHING;
+  ignoreValue = false;
+  /** The size of the value that the key keeps, or 0. */
+  keptBytes = 0;
+  /** The existing lease that the write attaches the key to. */
+  lease: string | undefined = undefined;
+  /** The new value of an incremented counter. */
+  sum = 0;
+  /** The number of keys that the current or last range deletion has deleted. */
+  deleted = 0;
+  readonly #data: RevisionedData;
+  readonly #position: WritePosition;
+  #ttlMs: number | undefined = undefined;
+  #ignoreLease = false;
+  /** The key's live record, if the write depends on it. */
+  #before: RecordRef = 0;
+  /** The lease for `#ttlMs`, once its ID has been chosen. */
+  #newLease: string | undefined = undefined;
+  #quota: UserQuota | undefined = undefined;
+  /** How many lease IDs have been chosen since rewind(), and where the search for the next one starts. */
+  #newLeases = 0;
+  #nthLease = 0;
+  #cursor: TableCursor | undefined = undefined;
+  #previous: PreviousSink | undefined = undefined;
+
+  constructor(data: RevisionedData, position: WritePosition) {
+    this.#data = data;
+    this.#position = position;
+  }
+
+  /** Starts a pass over a command's writes. Every pass chooses the same lease IDs. */
+  rewind(): void {
+    this.#newLeases = 0;
+    this.#nthLease = 0;
+  }
+
+  /** Starts a write. At most one of `lease` and `ttlMs` is set. */
+  select(key: Uint8Array, lease: string | undefined, ttlMs: number | undefined): void {
+    this.key = key;
+    this.lease = lease;
+    this.#ttlMs = ttlMs;
+    this.#newLease = undefined;
+  }
+
+  /** If `value` is undefined, the key keeps its value. Only an existing key can keep its value or lease. */
+  preparePut(value: Uint8Array | undefined, ignoreLease: boolean): "keyNotFound" | undefined {
+    this.value = value ?? NOTHING;
+    this.ignoreValue = value === undefined;
+    this.#ignoreLease = ignoreLease;
+    this.keptBytes = 0;
+    if (value !== undefined && !ignoreLease) return undefined;
+    this.#before = this.#data.live(this.key);
+    if (this.#before === 0) return "keyNotFound";
+    if (value === undefined) this.keptBytes = this.#data.table.valueBytes(this.#before);
+    return undefined;
+  }
+
+  /** An existing key keeps its lease, so an increment does not extend its TTL. */
+  prepareIncrement(by: number): RefusalCode | undefined {
+    const before = this.#data.live(this.key);
+    const sum = counterSum(this.#data.table, before, by);
+    if (typeof sum === "string") return sum;
+    if (before !== 0) this.select(this.key, undefined, undefined);
+    this.sum = sum;
+    this.value = counterBytes(sum);
+    this.ignoreValue = false;
+    this.keptBytes = 0;
+    this.#ignoreLease = before !== 0;
+    this.#before = before;
+    return undefined;
+  }
+
+  /** Returns why the write cannot have its lease, or undefined. Counts the leases of earlier writes in this pass. */
+  checkLease(): LeaseRejection | undefined {
+    const { lease } = this;
+    if (lease !== undefined)
+      return this.#data.leases.isLive(lease, this.#position.clockMs)
+        ? undefined
+        : { code: "leaseNotFound", lease, max: undefined };
+    if (this.#ttlMs === undefined) return undefined;
+    const id = this.#newLease ?? this.#chooseLease();
+    return checkNewLease(this.#data, id, this.#quota, this.#newLeases);
+  }
+
+  /** Performs the prepared write. Returns the live record that it replaced, or 0. */
+  apply(revision: number): RecordRef {
+    const data = this.#data;
+    const ttlMs = this.#ttlMs;
+    let lease = this.#ignoreLease ? data.table.lease(this.#before) : this.lease;
+    if (ttlMs !== undefined) {
+      lease = this.#newLease ?? this.#chooseLease();
+      const dueMs = dueAfter(this.#position.clockMs, ttlMs);
+      data.leases.add({ id: lease, ttlMs, dueMs, kind: LEASE_OF_PUT, owner: this.#quota?.owner });
+    }
+    // Copy a kept value, because the put would invalidate a view of it.
+    const value = this.ignoreValue ? data.table.value(this.#before).slice() : this.value;
+    return data.put(this.key, value, revision, lease);
+  }
+
+  /** Drops the views of an entry that has been applied. */
+  release(): void {
+    this.key = NOTHING;
+    this.value = NOTHING;
+  }
+
+  #chooseLease(): string {
+    const data = this.#data;
+    const { index, command, caller } = this.#position;
+    this.#quota = quotaOf(data.accounts, caller, "leasesMax");
+    this.#newLeases++;
+    this.#nthLease = data.freeNthLease(index, command, this.#nthLease);
+    this.#newLease = data.leaseIdOf(index, command, this.#nthLease++);
+    return this.#newLease;
+  }
+
+  /** Deletes a key if it exists. Returns the number of keys deleted. */
+  deleteKey(key: Uint8Array, revision: number, previous: PreviousSink | undefined): number {
+    const ref = this.#data.live(key);
+    if (ref === 0) return 0;
+    this.#deleteRecord(ref, revision, previous);
+    return 1;
+  }
+
+  get isDeleting(): boolean {
+    return this.#cursor !== undefined;
+  }
+
+  /** Starts a range deletion. Call deleteSome() while `isDeleting` is true. */
+  beginDeletion(interval: KeyInterval, previous: PreviousSink | undefined): void {
+    assert(this.#cursor === undefined, "one range is deleted at a time");
+    this.#cursor = this.#data.table.cursor(interval, "ascending", "live");
+    this.#previous = previous;
+    this.deleted = 0;
+  }
+
+  /** Deletes up to `budget` keys of the range, and returns the remaining budget. */
+  deleteSome(budgetBefore: number, revision: number): number {
+    const cursor = this.#cursor;
+    const previous = this.#previous;
+    assert(cursor !== undefined, "a range deletion has begun");
+    for (let budget = budgetBefore; budget > 0; budget--) {
+      const ref = cursor.next();
+      if (ref === 0) {
+        this.#cursor = undefined;
+        this.#previous = undefined;
+        return budget - 1;
+      }
+      if (previous !== undefined) budget -= this.#data.table.valueBytes(ref) >>> COPIED_BYTES_A_RECORD_LOG2;
+      this.#deleteRecord(ref, revision, previous);
+      this.deleted++;
+    }
+    return 0;
+  }
+
+  #deleteRecord(ref: RecordRef, revision: number, previous: PreviousSink | undefined): void {
+    previous?.addPrevious(this.#data.table, ref);
+    this.#data.delete(ref, revision, "request");
+  }
+}

@@ -1,0 +1,48 @@
+/** Serves encoded point reads (point-reads.ts) from a table. */
+import type { ByteWriter } from "../../bytes.ts";
+import { writeKv } from "../table/packed-kv.ts";
+import type { RecordRef, Table } from "../table/table.ts";
+import { ANSWER_ABSENT, ANSWER_FOUND, ANSWER_LEFT_OUT, READS_MAX, ReadReader } from "./point-reads.ts";
+
+export interface PointLookup {
+  readonly reads: Uint8Array;
+  readonly count: number;
+  readonly revision: number;
+  /** Once the response exceeds this size, further values are omitted. */
+  readonly bytesMax: number;
+  /** If set, each read wants the record that its key got at exactly this revision. */
+  readonly modRevisions?: readonly number[];
+}
+
+/** Encodes the response with `writer`. Malformed reads are reported as absent. */
+export function lookUpPoints(table: Table, lookup: PointLookup, writer: ByteWriter): Uint8Array<ArrayBuffer> {
+  const { count, revision, bytesMax, modRevisions } = lookup;
+  writer.f64(revision);
+  const reader = new ReadReader(lookup.reads);
+  for (let left = Math.min(count, READS_MAX); left > 0; left--) {
+    const key = reader.next();
+    const newest = key === undefined || key.length === 0 ? 0 : table.find(key);
+    const ref =
+      newest === 0
+        ? 0
+        : modRevisions === undefined
+          ? table.asOf(newest, revision)
+          : recordAt(table, key!, modRevisions[count - left]!, revision);
+    if (ref === 0 || table.version(ref) === 0) {
+      writer.u8(ANSWER_ABSENT);
+    } else if (writer.length >= bytesMax) {
+      writer.u8(ANSWER_LEFT_OUT);
+    } else {
+      writer.u8(ANSWER_FOUND);
+      writeKv(writer, table, ref, false);
+    }
+  }
+  return writer.take();
+}
+
+/** Returns the record that the key got at `modRevision`, or 0 if there is none up to the current `revision`. */
+export function recordAt(table: Table, key: Uint8Array, modRevision: number, revision: number): RecordRef {
+  const newest = modRevision > revision ? 0 : table.find(key);
+  const ref = newest === 0 ? 0 : table.asOf(newest, modRevision);
+  return ref !== 0 && table.revision(ref) === modRevision ? ref : 0;
+}
