@@ -6,6 +6,7 @@ import type { Role } from "../core/raft/ready.ts";
 import { toWire } from "../errors.ts";
 import type { MembersState, NodeState, NodeStatus } from "./context/boundary.ts";
 import type { NodeContext, LifePhase } from "./context/node-context.ts";
+import type { Membership } from "./members/membership.ts";
 import type { Quota } from "./stored/quota.ts";
 
 /** The inputs to the last status. */
@@ -32,12 +33,8 @@ interface Told {
 /** The components that the status is derived from. Each array is replaced on every change. */
 interface StatusParts {
   readonly space: Quota;
-  /** Why peer connections are down. */
-  readonly links: { readonly texts: readonly string[]; readonly unreachable: readonly MemberId[] };
-  readonly dataCheck: { readonly wrongMembers: readonly MemberId[] };
+  readonly membership: Pick<Membership, "links" | "divergedMembers" | "wasRemoved">;
   readonly reads: { readonly hasCaughtUp: boolean };
-  /** Returns whether the other members no longer recognize this one. */
-  wasRemoved(raft: Raft): boolean;
 }
 
 export class StatusReport {
@@ -104,14 +101,15 @@ export class StatusReport {
     const leader = raft?.leader;
     const role = raft?.role ?? "follower";
     const isCommitted = raft !== undefined && raft.commitIndex >= configurationIndex;
-    const { space, links, dataCheck } = this.#parts;
+    const { space, membership } = this.#parts;
+    const { links } = membership;
     const shortage = space.refusal?.of;
     const { fullMembers } = space;
-    const corruptMembers = dataCheck.wrongMembers;
+    const corruptMembers = membership.divergedMembers;
     const linkProblems = links.texts;
     const isAuthEnabled = this.#context.state.kv?.accounts.isEnabled === true;
     const hasWrongData = this.#context.identity.hasWrongData === true;
-    if (raft !== undefined && !this.#removed) this.#removed = this.#parts.wasRemoved(raft);
+    if (raft !== undefined && !this.#removed) this.#removed = membership.wasRemoved(raft);
     const told = this.#told;
     // This runs on every iteration and rarely finds a change, so it allocates nothing until it
     // does.

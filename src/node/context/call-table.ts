@@ -1,6 +1,6 @@
 /**
  * A single table of all call kinds, for every layer that relays calls between a caller and the
- * node. A new call needs one line here and one handler: in node.ts if the node serves it, or in
+ * node. A new call needs one line here and one handler: in call-router.ts if the node serves it, or in
  * data/kv-state.ts if the key-value state does.
  */
 import type { CallId, FromNode, ToNode } from "./boundary.ts";

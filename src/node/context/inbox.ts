@@ -16,6 +16,9 @@ export interface PeerFrame {
 }
 
 export class Inbox {
+  /** Peers whose connection has come up, and gone down. The node drains both lists. */
+  readonly connected: MemberId[] = [];
+  readonly disconnected: MemberId[] = [];
   #frames: PeerFrame[] = [];
   #calls: ToNode[] = [];
   /**

@@ -1,10 +1,14 @@
 /**
- * Interfaces for a node's components. The node keeps them in a single list (node.ts), so adding one
+ * Interfaces for a node's components. The node keeps them in a single list (components.ts), so adding one
  * takes one line there.
  */
+import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { EngineError } from "../../errors.ts";
 import type { CallId } from "./boundary.ts";
+
+/** Handlers for frames from peers, keyed by first byte. `now` is the node's clock in this iteration. */
+export type FrameHandlers = Readonly<Record<number, (from: MemberId, bytes: Uint8Array, raft: Raft, now: number) => void>>;
 
 /** A component implements only the methods that it needs. */
 export interface NodePart extends Partial<TurnPart>, Partial<PendingCalls> {

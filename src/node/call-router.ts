@@ -1,0 +1,214 @@
+/**
+ * Routes each call from a local caller to the component that serves it, rejects calls that cannot be
+ * served, and tracks the earliest deadline among those that are pending.
+ */
+import { assert } from "../core/assert.ts";
+import { asEngineError, type EngineError, toWire } from "../errors.ts";
+import type { TlsConfig } from "../transport/peer-tls.ts";
+import { Outage } from "./consensus/outage.ts";
+import { OwnWrites } from "./consensus/own-writes.ts";
+import type { Proposals } from "./consensus/proposals.ts";
+import type { Reads } from "./consensus/reads.ts";
+import type { CallId, CertificateStatus, ToNode } from "./context/boundary.ts";
+import { answeredCall, type Call, type CallHandlers } from "./context/call-table.ts";
+import type { NodeContext } from "./context/node-context.ts";
+import type { NodePart } from "./context/node-part.ts";
+import type { OwnWrite } from "./context/internal-write.ts";
+import type { NodeCall, ReadCall, StateHandlers } from "./context/replicated-state.ts";
+import { endError, wrongDataError } from "./ending.ts";
+import { inspect } from "./inspection.ts";
+import type { LeadershipTransfers } from "./leading/leadership-transfers.ts";
+import type { Membership } from "./members/membership.ts";
+import type { StatusReport } from "./state-reports.ts";
+import type { Quota } from "./stored/quota.ts";
+
+/** The granularity of deadlines, so that thousands of pending calls are scanned infrequently. */
+const EXPIRY_INTERVAL_MS = 20;
+
+export interface CallRouterOptions {
+  readonly membership: Membership;
+  readonly proposals: Proposals;
+  readonly reads: Reads;
+  readonly transfers: LeadershipTransfers;
+  readonly quota: Quota;
+  readonly status: StatusReport;
+  /** Every component that may hold pending calls. */
+  readonly parts: readonly NodePart[];
+  /** Returns the node's clock in the current iteration. */
+  now(): number;
+  close(timeoutMs: number): void;
+}
+
+/** One per node. */
+export class CallRouter {
+  readonly outage: Outage = new Outage();
+  readonly #context: NodeContext;
+  readonly #options: CallRouterOptions;
+  readonly #handlers: CallHandlers<NodeCall> & StateHandlers;
+  readonly #ownWrites = new OwnWrites();
+  #certificates: readonly CertificateStatus[] = [];
+  #peerPortWarning: string | undefined;
+  #expireAt = Number.POSITIVE_INFINITY;
+
+  constructor(context: NodeContext, options: CallRouterOptions) {
+    this.#context = context;
+    this.#options = options;
+    this.#handlers = { ...context.state.handlers, ...this.#createHandlers() };
+  }
+
+  /** The latest time for the next expire(). */
+  get expireAt(): number {
+    return this.#expireAt;
+  }
+
+  route(call: ToNode, now: number): void {
+    const { phase, raft } = this.#context;
+    if (phase !== "open" && call.kind !== "close" && call.kind !== "cancel") return this.reject(call);
+    // A leader may have emerged in this very iteration.
+    const refusal = raft?.leader === undefined ? this.outage.refusal(call, now) : undefined;
+    if (refusal !== undefined && call.kind === "write") this.#options.proposals.failed += call.commands;
+    if (refusal !== undefined) return this.#postFailure(answeredCall(call)!, refusal);
+    const handler = this.#handlers[call.kind] as ((call: ToNode, now: number) => void) | undefined;
+    if (handler === undefined) this.reject(call);
+    else handler(call, now);
+  }
+
+  /** Responds to a call that the node does not serve, usually because it has stopped. */
+  reject(call: ToNode): void {
+    const { phase, failure } = this.#context;
+    if (call.kind === "close") return this.#options.close(call.timeoutMs);
+    // Inspection matters most when the node has failed.
+    if (call.kind === "inspect" && phase !== "closed") return this.#inspect(call);
+    const id = answeredCall(call);
+    if (id !== undefined) this.#postFailure(id, endError(failure, false));
+  }
+
+  /** Calls `serve` once the state is recent enough. Reads wait for bootstrap, because the empty state is no valid result. */
+  read({ call, consistency, minRevision, stalenessMsMax, timeoutMs }: ReadCall, now: number, serve: () => void): void {
+    this.#options.reads.add({ call, consistency, minRevision, stalenessMsMax, timeoutMs, deadline: now + timeoutMs, serve });
+    this.#expireBy(now + timeoutMs);
+  }
+
+  /** Proposes a write that the node issues itself. */
+  writeOwn(write: OwnWrite): void {
+    this.#write({ ...write, call: this.#ownWrites.add(write), isUrgent: true }, this.#options.now());
+  }
+
+  /** Delivers the results of a write to its caller, or to the component that issued it. */
+  onWritten(call: CallId, results: Uint8Array): void {
+    if (this.#ownWrites.done(call, results)) return;
+    this.#context.post({ kind: "written", call, results });
+    this.#context.state.onAnswered?.(call, results.length);
+  }
+
+  /** Fails a pending write or read. */
+  fail(call: CallId, error: EngineError): void {
+    if (!this.#ownWrites.failed(call, error)) this.#postFailure(call, error);
+  }
+
+  /** Fails the calls that have timed out. */
+  expire(now: number): void {
+    this.#expireBy(this.#context.state.expireAt);
+    if (now < this.#expireAt) return;
+    const next = Math.min(...this.#options.parts.map((part) => part.expire?.(now) ?? Number.POSITIVE_INFINITY));
+    this.#expireAt = Math.max(next, now + EXPIRY_INTERVAL_MS);
+  }
+
+  /** Fails every pending call when the node stops. */
+  failAll(): void {
+    const { phase, failure } = this.#context;
+    assert(phase !== "open", "an open node keeps its pending calls");
+    for (const part of this.#options.parts) part.failAll?.((mayHaveApplied) => endError(failure, mayHaveApplied));
+  }
+
+  #createHandlers(): CallHandlers<NodeCall> {
+    const { post, state } = this.#context;
+    const { membership, transfers, status, parts } = this.#options;
+    return {
+      write: (call, now) => {
+        // Write results depend on the data too.
+        if (membership.identity.hasWrongData !== true) this.#write(call, now);
+        else this.#postFailure(call.call, wrongDataError(false));
+      },
+      cancel: ({ call }) => {
+        for (const part of parts) part.cancel?.(call);
+      },
+      members: (call, now) =>
+        this.read({ ...call, consistency: "linearizable", minRevision: 0 }, now, () =>
+          post({ kind: "members", call: call.call, members: status.members }),
+        ),
+      moveLeader: (call, now) => {
+        transfers.add(call, now);
+        this.#expireBy(now + call.timeoutMs);
+      },
+      changeMember: (call, now) => this.#changeMember(call, now),
+      announce: ({ clientAddresses }) => membership.addresses.announce(clientAddresses),
+      renewLinks: ({ tls }) => this.#renewLinks(tls),
+      certificates: ({ certificates, peerPortWarning }) => {
+        this.#peerPortWarning = peerPortWarning;
+        this.#certificates = certificates;
+      },
+      inspect: (call) => this.#inspect(call),
+      attach: ({ call }) => post({ kind: "opened", status: status.status, shared: state.shared(), firstCall: call }),
+      close: ({ timeoutMs }) => this.#options.close(timeoutMs),
+    };
+  }
+
+  #write(write: Parameters<Proposals["add"]>[0], now: number): void {
+    this.#options.proposals.add(write, now);
+    this.#expireBy(now + write.timeoutMs);
+  }
+
+  /**
+   * A change is complete when the local configuration matches it, which a stale one might do by
+   * coincidence, so a linearizable read comes first. A member that has moved or diverged cannot
+   * read.
+   */
+  #changeMember(call: Call<"changeMember">, now: number): void {
+    const { membership } = this.#options;
+    const { change } = call;
+    const add = (): void => {
+      membership.change(call, now);
+      this.#expireBy(now + call.timeoutMs);
+      this.#context.wake();
+    };
+    if (change.what === "repair" || (change.what === "update" && change.id === membership.identity.memberId)) add();
+    else this.read({ ...call, consistency: "linearizable", minRevision: 0 }, now, add);
+  }
+
+  /**
+   * The caller's thread has validated the certificates. If this thread still cannot use them, peer
+   * connections keep the old ones and the node continues.
+   */
+  #renewLinks(tls: TlsConfig): void {
+    try {
+      this.#context.transport?.setTls?.(tls);
+    } catch (error) {
+      const fields = { reason: asEngineError(error).message };
+      this.#context.post({ kind: "log", level: "error", message: "links between members keep their old certificates", fields });
+    }
+  }
+
+  #inspect({ call, limitsOf }: Call<"inspect">): void {
+    const { membership, quota, status, proposals } = this.#options;
+    const inspection = inspect(this.#context, {
+      space: quota,
+      status,
+      proposals,
+      certificates: this.#certificates,
+      peerPortWarning: this.#peerPortWarning,
+      laggingLearners: membership.laggingLearners(),
+      featureLevels: membership.featureLevels(),
+      limitsOf,
+    });
+    this.#context.post({ kind: "inspect", call, inspection });
+  }
+
+  #postFailure(call: CallId, error: EngineError): void {
+    this.#context.post({ kind: "failed", call, error: toWire(error) });
+  }
+
+  #expireBy(deadline: number): void {
+    this.#expireAt = Math.min(this.#expireAt, deadline);
+  }
+}

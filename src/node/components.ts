@@ -1,0 +1,163 @@
+/** Creates a node's components, connects them, and defines the order in which each iteration runs them. */
+import type { SnapshotMeta } from "../core/raft/message.ts";
+import type { EngineError } from "../errors.ts";
+import { CallRouter } from "./call-router.ts";
+import { NodeSession } from "./consensus/node-session.ts";
+import { Proposals } from "./consensus/proposals.ts";
+import { RaftOutput } from "./consensus/raft-output.ts";
+import { Reads } from "./consensus/reads.ts";
+import type { CallId } from "./context/boundary.ts";
+import type { NodeContext } from "./context/node-context.ts";
+import { hasTurn, type FrameHandlers, type NodePart, type TurnPart } from "./context/node-part.ts";
+import type { OwnWrite } from "./context/internal-write.ts";
+import type { StateRestoring } from "./context/replicated-state.ts";
+import { FRAME_FULL_DISK, FRAME_MOVE_LEADER, FRAME_MOVE_LEADER_ANSWER, FRAME_PRIORITY } from "./frames/cluster-frames.ts";
+import { decodeStateWanted, FRAME_STATE_WANTED } from "./frames/member-frames.ts";
+import {
+  FRAME_FORWARD,
+  FRAME_FORWARD_ACK,
+  FRAME_SNAPSHOT_ACK,
+  FRAME_SNAPSHOT_BEGIN,
+  FRAME_SNAPSHOT_CHUNK,
+} from "./frames/peer-frames.ts";
+import { LeaderProposals } from "./leading/leader-proposals.ts";
+import { LeadershipTransfers } from "./leading/leadership-transfers.ts";
+import { Priorities } from "./leading/priorities.ts";
+import { SlowDiskHandover } from "./leading/slow-disk-handover.ts";
+import { FullMembers } from "./members/full-members.ts";
+import type { Membership } from "./members/membership.ts";
+import { StatusReport } from "./state-reports.ts";
+import { FullDisk } from "./stored/full-disk.ts";
+import { Quota } from "./stored/quota.ts";
+import { Snapshots } from "./stored/snapshots.ts";
+import type { StoredSoFar } from "./stored/stored-state.ts";
+
+/** What the components need from the node, besides its context. */
+export interface ComponentHost {
+  readonly membership: Membership;
+  /** How much of the state a record store held when it was read. */
+  readonly stored: StoredSoFar | undefined;
+  /** Returns the node's clock in the current iteration. */
+  readonly now: () => number;
+  readonly isBetweenEntries: () => boolean;
+  readonly install: (restored: StateRestoring, meta: SnapshotMeta) => void;
+  readonly close: (timeoutMs: number) => void;
+}
+
+/** The components that the node's loop calls directly. */
+export interface Components {
+  readonly calls: CallRouter;
+  readonly proposals: Proposals;
+  readonly reads: Reads;
+  readonly output: RaftOutput;
+  readonly snapshots: Snapshots;
+  readonly fullDisk: FullDisk;
+  readonly status: StatusReport;
+  /** Unknown frames are ignored, because a newer member may send them. */
+  readonly frameHandlers: FrameHandlers;
+  /** All components except the applier, which exists only once Raft has started. */
+  readonly parts: readonly NodePart[];
+  /** Returns the components that run in every iteration, in order. */
+  turnParts(applier: TurnPart): readonly TurnPart[];
+}
+
+export function createComponents(context: NodeContext, host: ComponentHost): Components {
+  const { environment, options, state, bootId, send } = context;
+  const { membership, now } = host;
+  const fail = (call: CallId, error: EngineError): void => calls.fail(call, error);
+  const write = (own: OwnWrite): void => calls.writeOwn(own);
+  const isHeld = (): boolean => state.holdsCalls;
+
+  const fullMembers = new FullMembers(context);
+  const quota = new Quota(context, fullMembers);
+  const snapshots = new Snapshots({
+    context,
+    stored: host.stored,
+    isBetweenEntries: host.isBetweenEntries,
+    install: host.install,
+    isTooNew: (from, level) => membership.isTooNew(from, level),
+    hasFullDisk: (id) => fullMembers.hasFullDisk(id),
+  });
+  const proposals = new Proposals({
+    memberId: () => membership.identity.memberId,
+    bootId,
+    resendMs: options.electionTimeoutMs / 2,
+    pendingBytesMax: options.pendingBytesMax,
+    space: quota,
+    isHeld,
+    isCopyBehind: () => snapshots.lag?.isLong === true,
+    isLed: () => context.raft?.leader !== undefined,
+    isBehind: (call) => state.isBehind?.(call) === true,
+    session: state.kv === undefined ? undefined : new NodeSession({ now, write }),
+    send,
+    fail,
+  });
+  const reads = new Reads({
+    applied: () => ({ index: state.appliedIndex, revision: state.revision }),
+    fail,
+    isHeld,
+    retryMs: Math.max(1, options.heartbeatMs / 2),
+    wallNow: () => environment.clock.wallNow(),
+  });
+  const output = new RaftOutput({ context, reads, snapshots });
+  const transfers = new LeadershipTransfers(context, (call, timeoutMs, done) =>
+    calls.read({ call, timeoutMs, consistency: "linearizable", minRevision: 0 }, now(), done),
+  );
+  const fullDisk = new FullDisk({ context, snapshots, write });
+  const priorities = new Priorities(context);
+  const status = new StatusReport(context, { space: quota, membership, reads });
+
+  const beforeApplying: readonly NodePart[] = [
+    transfers,
+    ...membership.parts,
+    // Must determine whether a quorum has space before anything is proposed.
+    fullMembers,
+    proposals,
+    reads,
+    // Start the disk write and replication first, so that they overlap with applying.
+    output,
+  ];
+  const afterApplying: readonly NodePart[] = [
+    new LeaderProposals(context),
+    membership.addresses,
+    quota,
+    fullDisk,
+    new SlowDiskHandover(context, output, fullMembers),
+    priorities,
+    // Flush whatever the components above have proposed or requested since.
+    output,
+    snapshots,
+    state,
+  ];
+  const parts = [...beforeApplying, ...afterApplying];
+  const calls: CallRouter = new CallRouter(context, {
+    membership,
+    proposals,
+    reads,
+    transfers,
+    quota,
+    status,
+    parts,
+    now,
+    close: host.close,
+  });
+
+  const frameHandlers: FrameHandlers = {
+    ...membership.frameHandlers,
+    [FRAME_FORWARD]: (from, bytes, raft) => proposals.onForward(from, bytes, raft),
+    [FRAME_FORWARD_ACK]: (_from, bytes) => proposals.onForwardAck(bytes),
+    [FRAME_SNAPSHOT_BEGIN]: (from, bytes, raft) => snapshots.onBegin(from, bytes, raft),
+    [FRAME_SNAPSHOT_CHUNK]: (from, bytes) => snapshots.onChunk(from, bytes),
+    [FRAME_SNAPSHOT_ACK]: (from, bytes, _raft, at) => snapshots.onAck(from, bytes, at),
+    [FRAME_STATE_WANTED]: (from, bytes, raft, at) => {
+      const index = decodeStateWanted(bytes) ?? Number.POSITIVE_INFINITY;
+      if (raft.progress().some(({ id }) => id === from) && state.appliedIndex >= index) snapshots.send(from, raft, at);
+    },
+    [FRAME_MOVE_LEADER]: (from, bytes, raft) => transfers.onMoveLeader(from, bytes, raft),
+    [FRAME_MOVE_LEADER_ANSWER]: (from, bytes, raft, at) => transfers.onAnswer(from, bytes, raft, at),
+    [FRAME_PRIORITY]: (from, bytes, raft, at) => priorities.onPriority(from, bytes, raft, at),
+    [FRAME_FULL_DISK]: (from, bytes, _raft, at) => fullMembers.onFullDisk(from, bytes, at),
+  };
+  const turnParts = (applier: TurnPart): readonly TurnPart[] => [...beforeApplying, applier, ...afterApplying].filter(hasTurn);
+  return { calls, proposals, reads, output, snapshots, fullDisk, status, frameHandlers, parts, turnParts };
+}

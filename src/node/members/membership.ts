@@ -1,0 +1,245 @@
+/**
+ * Everything that a node does as a member of a cluster: its identity, bootstrapping or joining,
+ * admitting peers, membership changes, feature levels and divergence checks. The node sees only
+ * this class, which connects the other files in this directory.
+ */
+import { assert } from "../../core/assert.ts";
+import type { MemberId } from "../../core/raft/configuration.ts";
+import type { Raft } from "../../core/raft/raft.ts";
+import type { RecoveredLog } from "../../core/raft/ready.ts";
+import type { Transport, TransportEvents } from "../../transport/transport.ts";
+import type { FeatureLevelState, FromNode } from "../context/boundary.ts";
+import type { Call } from "../context/call-table.ts";
+import type { Identity, NodeContext } from "../context/node-context.ts";
+import type { FrameHandlers, NodePart } from "../context/node-part.ts";
+import { removedError, wrongDataError } from "../ending.ts";
+import { FRAME_ANNOUNCE } from "../frames/cluster-frames.ts";
+import { FRAME_CHANGE_MEMBER, FRAME_CHANGE_REFUSED, FRAME_DATA_HASH, FRAME_REPAIRED } from "../frames/member-frames.ts";
+import { Admission } from "./admission.ts";
+import { MemberAddresses } from "./client-addresses.ts";
+import type { Corruption } from "./corrupt-member.ts";
+import { DataCheck } from "./data-check.ts";
+import { Enrolment } from "./enrolment.ts";
+import { FeatureLevels } from "./feature-levels.ts";
+import { FoundingReport } from "./founding-report.ts";
+import { encodeIdentity } from "./identity.ts";
+import { JoinRequests } from "./joining.ts";
+import { LaggingLearners } from "./lagging-learners.ts";
+import { LinkProblems } from "./link-problems.ts";
+import { LostDisks } from "./lost-disks.ts";
+import { MemberChanges } from "./member-changes.ts";
+import { tellOwnAddress } from "./own-address.ts";
+import { Upkeep } from "./upkeep.ts";
+
+export interface MembershipOptions {
+  readonly identity: Identity;
+  /** Why the data directory could not be recovered, if this node is replacing its member. */
+  readonly corruption: Corruption | undefined;
+  /** Called once, when a node that opened without a log has bootstrapped or joined its cluster. */
+  onActive(log: RecoveredLog): void;
+  /** Called when this member's data has diverged from the majority's. */
+  onDiverged(): void;
+  /** Returns whether a snapshot is arriving from the leader. */
+  isReceivingSnapshot(): boolean;
+}
+
+/** One per node. */
+export class Membership {
+  /** The components that run before proposals, in iteration order. */
+  readonly parts: readonly NodePart[];
+  /** Announces this member's client addresses. Runs after applying. */
+  readonly addresses: MemberAddresses;
+  readonly frameHandlers: FrameHandlers;
+  readonly #context: NodeContext;
+  readonly #options: MembershipOptions;
+  #identity: Identity;
+  readonly #links: LinkProblems;
+  readonly #levels: FeatureLevels;
+  readonly #enrolment: Enrolment;
+  readonly #admission: Admission;
+  readonly #dataCheck: DataCheck;
+  readonly #changes: MemberChanges;
+  readonly #joinRequests: JoinRequests;
+  readonly #lagging: LaggingLearners;
+
+  constructor(context: NodeContext, options: MembershipOptions) {
+    this.#context = context;
+    this.#options = options;
+    this.#identity = options.identity;
+    const report = new FoundingReport(context);
+    const lostDisks = new LostDisks(context);
+    this.#links = new LinkProblems(context);
+    this.#levels = new FeatureLevels(context);
+    this.#enrolment = new Enrolment(context, {
+      report,
+      lostDisks,
+      corruption: options.corruption,
+      links: this.#links,
+      onSaved: (saved) => {
+        this.#identity = saved;
+      },
+      onActive: (active, log) => {
+        this.#identity = active;
+        options.onActive(log);
+        this.onConfiguration();
+      },
+    });
+    this.#admission = new Admission(context, {
+      foundingReport: report,
+      levels: this.#levels,
+      onCalled: (name) => this.#enrolment.onCalled(name),
+    });
+    this.#dataCheck = new DataCheck(context, {
+      onJudged: (isRight) => this.#onDataChecked(isRight),
+      isReceiving: () => options.isReceivingSnapshot(),
+    });
+    this.#changes = new MemberChanges(context, {
+      levels: this.#levels,
+      repair: (raft) => this.#dataCheck.repair(raft),
+      placeOf: (id) => this.#admission.placeOf(id),
+    });
+    this.#joinRequests = new JoinRequests(context, lostDisks);
+    this.#lagging = new LaggingLearners(context);
+    this.addresses = new MemberAddresses(context);
+    this.parts = [
+      this.#enrolment,
+      this.#links,
+      this.#changes,
+      this.#joinRequests,
+      new Upkeep(context),
+      this.#lagging,
+      this.#levels,
+      this.#dataCheck,
+      this.#admission,
+    ];
+    this.frameHandlers = {
+      [FRAME_ANNOUNCE]: (from, bytes, raft) => this.addresses.onAnnounce(from, bytes, raft),
+      [FRAME_CHANGE_MEMBER]: (from, bytes, raft) => this.#changes.onChangeMember(from, bytes, raft),
+      [FRAME_CHANGE_REFUSED]: (_from, bytes) => this.#changes.onRefused(bytes),
+      [FRAME_REPAIRED]: (_from, bytes) => this.#changes.onRepaired(bytes),
+      [FRAME_DATA_HASH]: (from, bytes, raft) => this.#dataCheck.onDataHash(from, bytes, raft),
+    };
+  }
+
+  get identity(): Identity {
+    return this.#identity;
+  }
+
+  /** Why peer connections are down, and to which members. */
+  get links(): Pick<LinkProblems, "texts" | "unreachable"> {
+    return this.#links;
+  }
+
+  /** Peers whose data diverges from the majority's. Replaced with a new array on every change. */
+  get divergedMembers(): readonly MemberId[] {
+    return this.#dataCheck.wrongMembers;
+  }
+
+  laggingLearners(): readonly string[] {
+    return this.#lagging.names();
+  }
+
+  featureLevels(): FeatureLevelState {
+    return this.#levels.state();
+  }
+
+  /** Returns whether a peer's data at this feature level must be dropped. */
+  isTooNew(peer: MemberId, level: number): boolean {
+    return this.#levels.isTooNew(peer, level);
+  }
+
+  /** Appends the peer connection problems to the error of a call that waited for other members. */
+  explain(message: FromNode): FromNode {
+    return this.#links.explain(message);
+  }
+
+  /** Opens the peer listener. `events` receives the input of the node's loop. */
+  openTransport(events: Pick<TransportEvents, "onFrame" | "onUp" | "onDown">): Promise<Transport> {
+    return this.#context.environment.createTransport(() => this.#admission.hello(), {
+      ...events,
+      judge: (hello) => this.#admission.judge(hello),
+      onUp: (peer, hello) => {
+        this.#links.onConnected(peer);
+        events.onUp(peer, hello);
+      },
+      onProblem: (peer, problem) => this.#links.onProblem(peer, problem),
+      onRefused: (peer, reason) => this.#admission.onRefused(peer, reason),
+      onRefusedCaller: (caller) => this.#links.onRefusedCaller(caller),
+      onQuestion: (question, isTrusted) => this.#enrolment.answer(question) ?? this.#joinRequests.answer(question, isTrusted),
+    });
+  }
+
+  /** Logs that the node has just bootstrapped a single-node cluster. */
+  reportAlone(): void {
+    this.#enrolment.reportAlone();
+  }
+
+  /** Dials the peers. A node without a log starts to bootstrap or join instead. */
+  start({ hasLog }: { readonly hasLog: boolean }): void {
+    this.#admission.setPeers();
+    if (!hasLog) this.#enrolment.start();
+  }
+
+  onRaftStarted(raft: Raft): void {
+    assert(this.#identity.phase === "active", "only an active member runs Raft");
+    this.#admission.boundLease();
+    if (this.#identity.hasWrongData === true) this.#context.state.trust?.(false, wrongDataError);
+    tellOwnAddress(this.#context, raft.configuration, this.#changes, (identity) => this.#save(identity));
+  }
+
+  /** Called when an entry or snapshot has changed the configuration. */
+  onConfiguration(): void {
+    this.#admission.setPeers();
+    this.#links.refresh();
+  }
+
+  /** Called when a snapshot has replaced the state, which also repairs diverged data. */
+  onStateReplaced(): void {
+    const { raft } = this.#context;
+    if (raft !== undefined) this.#dataCheck.onStateReplaced(raft);
+    this.#onDataChecked(true);
+  }
+
+  /** Requests a change for a local caller. An upgrade without a level means the newest that a member supports. */
+  change(call: Call<"changeMember">, now: number): void {
+    const { change } = call;
+    const isUpgrade = change.what === "finishUpgrade" && change.featureLevel === 0;
+    this.#changes.add(isUpgrade ? { ...call, change: { ...change, featureLevel: this.#levels.state().newest } } : call, now);
+  }
+
+  /** Returns whether the other members no longer recognize this one. */
+  wasRemoved(raft: Raft): boolean {
+    return this.#admission.isRemoved(raft);
+  }
+
+  /** Persists that this member was removed, and whom it can contact to rejoin. Stops the node. */
+  onRemoved({ configuration }: Raft): void {
+    const others = configuration.members.filter(({ id }) => id !== this.#identity.memberId);
+    const removedFrom = others.flatMap(({ peerAddress }) => (peerAddress === "" ? [] : [peerAddress]));
+    this.#save({ ...this.#identity, removedFrom });
+    this.#context.fail(removedError());
+  }
+
+  /** Persists whether auth is enabled. */
+  noteAuth(isEnabled: boolean): void {
+    const { hasAuth = false, ...rest } = this.#identity;
+    if (isEnabled !== hasAuth) this.#save(isEnabled ? { ...rest, hasAuth: true } : rest);
+  }
+
+  /** Persists whether the data has diverged, because a restart does not fix it. */
+  #onDataChecked(isRight: boolean): void {
+    const { hasWrongData, ...identity } = this.#identity;
+    if (isRight === (hasWrongData !== true)) return;
+    this.#save(isRight ? identity : { ...identity, hasWrongData: true });
+    const { state, post } = this.#context;
+    state.trust?.(isRight, wrongDataError);
+    if (!isRight) return this.#options.onDiverged();
+    post({ kind: "log", level: "info", message: "the data of this member are right again", fields: { name: identity.name } });
+  }
+
+  #save(identity: Identity): void {
+    assert(identity.incarnation === this.#identity.incarnation, "a data directory keeps its incarnation");
+    this.#identity = identity;
+    this.#context.storage.saveIdentity(encodeIdentity(identity)).catch(() => {}); // Storage reports its own failures.
+  }
+}
