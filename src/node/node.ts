@@ -485,6 +485,7 @@ export class Node {
   }
 
   #stopParts(): void {
+    assert(this.#phase === "failed" || this.#phase === "closed", "the components run until the node has failed or closed");
     for (const part of this.#components.parts) part.stop?.();
     this.#raft = undefined;
     const transport = this.#transport;

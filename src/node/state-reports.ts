@@ -1,4 +1,5 @@
 /** Reports the node's status to the caller's thread whenever it changes. */
+import { assert } from "../core/assert.ts";
 import type { Shortage } from "../core/kv/commands/no-space.ts";
 import type { MemberId } from "../core/raft/configuration.ts";
 import type { Raft } from "../core/raft/raft.ts";
@@ -173,6 +174,8 @@ export class StatusReport {
     // A restarted member learns the commit index only from a leader. Until then it lists the members of its log.
     if (raft !== undefined && this.#configurationKey < 0) this.#members = membersOf(raft);
     this.#members = { ...this.#members, leader };
+    assert(raft === undefined || raft.term >= (told.term ?? 0), "the reported term never decreases");
+    assert(role !== "leader" || leader === raft?.id, "a leader reports itself as the leader");
     this.#status = {
       state: this.#state(inTerm),
       name: identity.name,

@@ -3,11 +3,12 @@
  * many iterations while Raft keeps running. Entries that are no longer in memory are read from
  * disk.
  */
+import { assert } from "../../core/assert.ts";
 import { BATCH_HEADER_BYTES, BATCH_VERSION, callersOf, readBatchHeader, type BatchHeader } from "../../core/batch.ts";
 import { entryPayload, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Storage } from "../../storage/storage.ts";
-import { assertInvariant, EngineError } from "../../errors.ts";
+import { EngineError } from "../../errors.ts";
 import type { CallId } from "../context/boundary.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import type { CopyLag } from "../stored/copy-lag.ts";
@@ -186,6 +187,9 @@ export class Applier implements TurnPart {
   }
 
   #begin(entry: Entry): void {
+    assert(this.#current === undefined, "one entry is applied at a time");
+    assert(entry.index === this.#state.appliedIndex + 1, "entries are applied in order, without gaps");
+    assert(entry.index <= this.#options.raft.commitIndex, "only committed entries are applied");
     if (entry.term > this.#term) {
       this.#term = entry.term;
       this.#options.onTerm(entry.term);
@@ -209,7 +213,7 @@ export class Applier implements TurnPart {
   #finish({ entry, wanted }: { readonly entry: Entry; readonly wanted: BatchHeader | undefined }): void {
     this.#current = undefined;
     this.#options.copyLag?.onApplied(entry.record.byteLength);
-    assertInvariant(this.#state.appliedIndex === entry.index, "the state machine has applied the entry that it was given");
+    assert(this.#state.appliedIndex === entry.index, "the state machine has applied the entry that it was given");
     if (wanted !== undefined) this.#options.onResults(wanted, this.#state.results());
     if (entry.kind === "configuration") this.#options.onConfiguration();
     this.#options.raft.onApplied(entry.index);

@@ -3,6 +3,7 @@
  *
  * A member has at most FORWARDED_BYTES_MAX in flight, which bounds what is buffered per member.
  */
+import { assert } from "../../core/assert.ts";
 import { BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
@@ -101,6 +102,7 @@ export class ForwardedWrites {
 
   /** Proposes the first queued batch. Returns false if Raft accepts no more. */
   propose(raft: Raft): boolean {
+    assert(raft.term === this.#term, "a forwarded batch is proposed only in the term in which it arrived");
     const { from, commands, record } = this.waiting.first!;
     const { space } = this.#options;
     // The rejection goes through the log, so that the forwarder responds to its caller from there

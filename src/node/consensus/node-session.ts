@@ -7,6 +7,7 @@
  * arrives before the session is open, or while its window is full, is unnumbered and is reproposed
  * only if it cannot have been applied.
  */
+import { assert } from "../../core/assert.ts";
 import { writeBatchSession } from "../../core/batch.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { REFUSALS } from "../../core/kv/refusals.ts";
@@ -82,6 +83,7 @@ export class NodeSession {
     const session = this.#session;
     if (session === undefined || this.#next + commands - 1 > this.#acked + NODE_SESSION_WINDOW) return undefined;
     const first = this.#next;
+    assert(first > this.#acked, "an acknowledged sequence number is never reused");
     writeBatchSession(record, { high: session.high, low: session.low, sequence: first, acked: this.#acked });
     this.#next += commands;
     const stamp = { session, first, count: commands, sentAt: now, isSettled: false };
@@ -106,6 +108,7 @@ export class NodeSession {
     if (stamp.session !== this.#session) return;
     while (this.#head < this.#stamps.length && this.#stamps[this.#head]!.isSettled) {
       const { first, count } = this.#stamps[this.#head++]!;
+      assert(first === this.#acked + 1, "sequence numbers are acknowledged in order, without gaps");
       this.#acked = first + count - 1;
     }
     if (this.#head < 1_024 && this.#head < this.#stamps.length) return;
@@ -127,6 +130,7 @@ export class NodeSession {
   }
 
   #onOpened(sentAt: number, results: Uint8Array): void {
+    assert(this.#session === undefined, "a node has one session at a time");
     this.#isOpening = false;
     const reader = new ResultReader(results);
     const session = reader.next() ? reader.session : undefined;

@@ -19,6 +19,7 @@
  * Reproposing is still safe because its commands have session sequence numbers (node-session.ts):
  * members apply it if they have not yet, and otherwise return the original result.
  */
+import { assert } from "../../core/assert.ts";
 import { BATCH_PREFIX_BYTES, writeBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -282,6 +283,7 @@ export class Proposals implements TurnPart, PendingCalls {
   /** Marks the batch as queued again, and no longer in any log. */
   #unplace(batch: Batch): void {
     if (batch.ordinal > 0 && batch.term === this.#forwardTerm) this.#forwardBytes -= batch.record.byteLength;
+    assert(this.#forwardBytes >= 0, "a forwarded batch is released once");
     batch.term = 0;
     batch.ordinal = 0;
   }
@@ -362,6 +364,7 @@ export class Proposals implements TurnPart, PendingCalls {
    * other.
    */
   #proposeAll(raft: Raft, now: number, isHeld: boolean): void {
+    assert(raft.role === "leader", "only a leader proposes");
     const others = this.#others.waiting;
     const own = isHeld || this.#isGathering(raft, now) ? NOTHING : this.#waiting;
     while (own.length + others.length > 0 && raft.proposalRefusal() === undefined) {
@@ -522,7 +525,8 @@ export class Proposals implements TurnPart, PendingCalls {
   }
 
   #fail(sequence: number, error: EngineError): void {
-    const batch = this.#batches.get(sequence)!;
+    const batch = this.#batches.get(sequence);
+    assert(batch !== undefined, "a write fails at most once");
     this.#forget(sequence);
     this.failed += batch.commands;
     this.#options.fail(batch.call, error);
@@ -536,6 +540,7 @@ export class Proposals implements TurnPart, PendingCalls {
     this.#calls.delete(batch.call);
     this.#wide.forget(batch.call, sequence);
     this.#pendingBytes -= batch.record.byteLength;
+    assert(this.#pendingBytes >= 0, "a batch releases no more bytes than it reserved");
     if (batch.stamp !== undefined) this.#options.session!.settle(batch.stamp);
   }
 

@@ -3,6 +3,7 @@
  * are sent immediately, in parallel with the log write. Those that promise durability are sent
  * after it completes.
  */
+import { assert } from "../../core/assert.ts";
 import type { Message } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { LostTail, Ready, Vote } from "../../core/raft/ready.ts";
@@ -135,6 +136,7 @@ export class RaftOutput implements TurnPart {
     // Nothing already durable may wait behind this sync. Callers would also be unable to read
     // shared memory.
     if (this.#persisting > 0 || this.#persisted.length > 0 || state.appliedIndex < raft.commitIndex) return false;
+    assert(this.#heldMessages.length === 0, "messages are held only behind a write in flight");
     if ((state.nextDue() ?? Number.POSITIVE_INFINITY) < raft.leaseClock() + LEASE_MS_MIN) return false;
     if (storage.appendAtOnce?.(entries) !== true) return false;
     const { index, term } = entries.at(-1)!;
@@ -158,6 +160,7 @@ export class RaftOutput implements TurnPart {
     const last = entry === undefined ? undefined : { index: entry.index, term: entry.term };
     this.#persisting++;
     this.#began.push(now);
+    assert(this.#began.length === this.#persisting, "each write in flight has a start time");
     this.#context.storage.append({ vote, entries }).then(
       () => this.#onPersisted({ vote, last }, messages),
       // Raft assumes that these entries are being persisted. They are not, so this node can make no

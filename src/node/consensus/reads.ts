@@ -7,6 +7,7 @@
  * before they are synced locally. Recording the applied index would cost reads a sync. Instead the
  * node requests one read index at startup, and eventual reads wait until that is applied.
  */
+import { assert } from "../../core/assert.ts";
 import { ANY_STALENESS, type CallId, type Consistency } from "../context/boundary.ts";
 import type { PendingCalls, TurnPart } from "../context/node-part.ts";
 import { EngineError } from "../../errors.ts";
@@ -180,8 +181,9 @@ export class Reads implements TurnPart, PendingCalls {
   }
 
   #freshIndex({ stalenessMsMax }: PendingRead): number {
-    if (stalenessMsMax === undefined) return this.#startIndex!;
-    return stalenessMsMax === ANY_STALENESS ? 0 : this.#fresh.index;
+    if (stalenessMsMax !== undefined) return stalenessMsMax === ANY_STALENESS ? 0 : this.#fresh.index;
+    assert(this.#startIndex !== undefined, "an eventual read waits for the startup read index");
+    return this.#startIndex;
   }
 
   #await(read: PendingRead, index: number): void {

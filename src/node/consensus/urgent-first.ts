@@ -1,3 +1,5 @@
+import { assert } from "../../core/assert.ts";
+
 /** A two-priority queue: urgent elements come first, and each priority is FIFO. */
 export class UrgentFirst<T> {
   #elements: (T | undefined)[] = [];
@@ -33,8 +35,10 @@ export class UrgentFirst<T> {
 
   /** Removes the first element. The queue must not be empty. */
   removeFirst(): void {
+    assert(this.length > 0, "nothing is removed from an empty queue");
     this.#elements[this.#head++] = undefined;
     if (this.#urgent > 0) this.#urgent--;
+    assert(this.#urgent <= this.length, "the urgent elements are a prefix of the queue");
     if (this.#head === this.#elements.length) {
       this.#elements.length = 0;
       this.#head = 0;

@@ -4,6 +4,7 @@
  * proposed only while its thread keeps up with its results, and only a window is in flight. The thread's
  * later writes wait behind it, which preserves their order. Other threads are not affected.
  */
+import { assert } from "../../core/assert.ts";
 import { WideWindow } from "../../core/kv/commands/wide-commands.ts";
 import type { CallId } from "../context/boundary.ts";
 import { ownerOf } from "../context/call-ids.ts";
@@ -82,6 +83,7 @@ export class WideWrites {
     thread.heldBack.delete(sequence);
     thread.inFlight.delete(sequence);
     thread.guaranteed.delete(sequence);
+    assert(thread.guaranteed.size <= thread.inFlight.size, "only a write in flight has a guaranteed result");
     this.mayAdmit = true;
     if (thread.heldBack.size + thread.inFlight.size === 0) this.#threads.delete(ownerOf(call));
   }

@@ -9,6 +9,7 @@
  * entries are being applied, a backup is throttled to a tenth of this thread's time, so that
  * writers barely notice it.
  */
+import { assert } from "../../core/assert.ts";
 import { readSnapshot, type SnapshotReading } from "../../core/kv/snapshots/writing.ts";
 import type { HashReading } from "../../core/kv/reads/hash.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
@@ -190,6 +191,7 @@ export class MaintenanceCalls {
   }
 
   #begin(call: BackupCall, now: number): void {
+    assert(!this.#machine.applying, "a backup starts between entries");
     if (this.#backups.size >= BACKUPS_MAX) return this.#refuse(call.call, "backups", BACKUPS_MAX);
     const { revision, compactRevision, appliedIndex: index, clockMs } = this.#machine;
     this.#backups.set(call.call, { reading: readSnapshot(this.#machine), isOver: false, usedAt: now });

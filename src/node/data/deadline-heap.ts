@@ -1,4 +1,5 @@
 /** A binary min-heap ordered by deadline, with removal of arbitrary items. It has no timer of its own. */
+import { assert } from "../../core/assert.ts";
 
 /** An item with a deadline. The heap stores its position in `heapAt`. */
 export interface Timed {
@@ -22,6 +23,7 @@ export class DeadlineHeap<T extends Timed> {
 
   /** Adds an item, which must not be in any heap. */
   add(timed: T): void {
+    assert(timed.heapAt === -1, "an item is in at most one heap");
     this.#heap.push(timed);
     this.#up(timed, this.#heap.length - 1);
   }

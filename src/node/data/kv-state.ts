@@ -3,6 +3,7 @@
  * serves local callers' watches, ranges and point reads, and publishes what their threads read from
  * shared memory. Of Raft it sees only the progress.
  */
+import { assert } from "../../core/assert.ts";
 import { SUSPENSION_MS } from "../../core/raft/options.ts";
 import { readSnapshot } from "../../core/kv/snapshots/writing.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
@@ -299,7 +300,8 @@ export class KvState implements ReplicatedState {
 
   /** Replaces the entire state. */
   replace(restored: StateRestoring): void {
-    const { machine } = restored as MachineRestoring;
+    assert(restored instanceof MachineRestoring, "key-value data is replaced by key-value data");
+    const { machine } = restored;
     this.#refusal = undefined;
     this.#machine.table.setShared(SHARED_OPEN, 0);
     this.#machine = machine;
@@ -380,6 +382,7 @@ export class KvState implements ReplicatedState {
   }
 
   onCaughtUp(now: number): boolean {
+    assert(!this.#caughtUp, "a node catches up for the first time only once");
     this.#caughtUp = true;
     this.#accounts.onCaughtUp();
     const early = this.#earlyWatches;

@@ -9,6 +9,7 @@
  * A lease is visited only when something is due for it or when it can join an outgoing command, so
  * the cost of an iteration scales with those leases and not with the total.
  */
+import { assert } from "../../core/assert.ts";
 import { CommandBatch } from "../../core/kv/commands/command.ts";
 import { RENEWED_LEASES_MAX } from "../../core/kv/limits.ts";
 import { ResultReader } from "../../core/kv/results/result.ts";
@@ -124,6 +125,7 @@ export class Keeper {
     this.#looks.remove(kept.look);
     this.#joins.remove(kept.join);
     if (this.#kept.size === 0) this.#shortestMs = Number.POSITIVE_INFINITY;
+    assert(this.#joins.size <= this.#looks.size, "every lease that awaits renewal is also watched for expiry");
   }
 
   /** Reports all leases to their holders as lost, because the node no longer knows their state. */
@@ -222,6 +224,7 @@ export class Keeper {
     let timeoutMs = Number.POSITIVE_INFINITY;
     for (let join = this.#joins.first; join !== undefined && join.deadline <= now; join = this.#joins.first) {
       const { kept } = join;
+      assert(!kept.isUnderWay, "a lease has at most one renewal in flight");
       if (!isAlive(kept, now)) {
         this.#joinAt(kept, now + Math.max(1, kept.ttlMs * RETRY_AFTER));
         continue;

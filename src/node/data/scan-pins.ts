@@ -2,6 +2,7 @@
  * Revisions pinned by local callers' scans. A scan reads all its pages at one revision, whose
  * history must not be freed in the meantime. An idle scan loses its pin after a minute.
  */
+import { assert } from "../../core/assert.ts";
 import { SCANS_MAX } from "../../core/kv/table/pins.ts";
 import type { UserQuota } from "../../core/kv/accounts/user-quota.ts";
 import type { Pin } from "../../core/kv/machine/machine.ts";
@@ -65,6 +66,7 @@ export class ScanPins {
     this.#pins.delete(scan);
     if (held?.owner === undefined) return;
     const left = this.#counts.get(held.owner)! - 1;
+    assert(left >= 0, "each of a user's scans is counted");
     if (left === 0) this.#counts.delete(held.owner);
     else this.#counts.set(held.owner, left);
   }

@@ -2,6 +2,7 @@
  * Proposals that a leader makes on its own: an entry carrying the lease clock reading when a lease
  * is due to expire, and the compactions that enforce history retention. No caller waits for either.
  */
+import { assert } from "../../core/assert.ts";
 import { writeBatchHeader } from "../../core/batch.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -22,6 +23,7 @@ export class LeaderProposals implements TurnPart {
   }
 
   poll(raft: Raft): void {
+    assert(raft.role === "leader", "only a leader expires leases and compacts history");
     if (!raft.ready || this.#context.phase !== "open") return;
     this.#proposeDue(raft);
     this.#proposeUpkeep(raft);

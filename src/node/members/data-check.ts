@@ -11,6 +11,7 @@
  * are unaffected. A diverged leader transfers leadership. On request, the member fetches the
  * leader's full state, like a member that has fallen too far behind the log.
  */
+import { assert } from "../../core/assert.ts";
 import type { HashReading } from "../../core/kv/reads/hash.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tally } from "../../core/raft/quorum.ts";
@@ -192,6 +193,7 @@ export class DataCheck implements TurnPart {
   }
 
   #recover(raft: Raft, now: number): void {
+    assert(this.#context.identity.hasWrongData === true, "only a diverged member requests a repair");
     const { options, phase, send } = this.#context;
     this.#askAt = now + options.electionTimeoutMs;
     if (raft.role === "leader") {

@@ -2,6 +2,7 @@
  * Turns a node without a log into a member, by bootstrapping a cluster with others (founding.ts) or
  * joining one (joining.ts). A node that lost its disk tries both until one succeeds.
  */
+import { assert } from "../../core/assert.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { asEngineError, EngineError } from "../../errors.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
@@ -41,6 +42,7 @@ export class Enrolment implements NodePart {
   }
 
   start(): void {
+    assert(this.#context.identity.phase !== "active", "an active member neither bootstraps nor joins");
     if (this.#context.identity.phase === "joining") this.#startJoining();
     else this.#startFounding();
   }
@@ -154,6 +156,7 @@ export class Enrolment implements NodePart {
   }
 
   #startJoining(): void {
+    assert(this.#joiner === undefined, "a node makes one attempt to join at a time");
     if (this.#context.identity.removedFrom !== undefined) {
       const message =
         "the cluster has removed this member, which joins again as a new one; its old files are kept in the data directory";

@@ -34,6 +34,7 @@
  * A cluster restored from a backup bootstraps the same way. Its members have all restored the same
  * backup, which their requests identify.
  */
+import { assert } from "../../core/assert.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import type { MemberRecord } from "../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
@@ -312,6 +313,7 @@ export class Founding {
 
   /** Coordinator only. Proposes or activates the cluster as soon as all others are ready. */
   #decide(): void {
+    assert(this.#isFounder, "only the coordinator proposes a cluster");
     const said = this.#others.flatMap((other) => other.said ?? []);
     if (this.#isOver || this.#isSaving || said.length < this.#others.length) return;
     const { phase, clusterId, founding, restored } = this.#identity;
@@ -342,6 +344,7 @@ export class Founding {
   }
 
   #activate(): void {
+    assert(this.#identity.phase === "pending", "a member stores the initial configuration before it becomes active");
     this.#save({ ...this.#identity, phase: "active" }, () => {
       this.close();
       this.#options.onActive(this.#identity);
@@ -349,6 +352,7 @@ export class Founding {
   }
 
   #save(identity: Identity, then: () => void): void {
+    assert(!this.#isSaving, "one identity is written at a time");
     this.#isSaving = true;
     this.#options.save(identity).then(
       () => {

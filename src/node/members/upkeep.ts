@@ -15,6 +15,7 @@
  * down if it loses quorum. Each check adds only a short, capped interval, so a leader that was
  * paused for a day does not conclude that the others were down for a day.
  */
+import { assert } from "../../core/assert.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { ConfigurationChange } from "../../core/raft/membership.ts";
 import type { Raft } from "../../core/raft/raft.ts";
@@ -65,6 +66,7 @@ export class Upkeep implements TurnPart {
   }
 
   #mend(raft: Raft): void {
+    assert(raft.role === "leader", "only a leader replaces unreachable members");
     const { replaceAfterMs, removeAfterMs } = this.#context.options;
     const { incoming, learners, members } = raft.configuration;
     const missedFor = (ms: number) => (id: MemberId) => (this.#missedMs.get(id) ?? 0) >= ms;

@@ -6,6 +6,7 @@
  * suffices for members whose disks are as fast as the leader's. A member with a slower disk stops
  * applying once it has applied too much since the copy started.
  */
+import { assert } from "../../core/assert.ts";
 import type { Storage } from "../../storage/storage.ts";
 
 export interface CopyLagOptions {
@@ -29,6 +30,7 @@ export class CopyLag {
 
   /** Called when a copy of the current state starts. */
   begin(): void {
+    assert(this.#appliedBefore === Number.POSITIVE_INFINITY, "one copy of the state is written at a time");
     this.#appliedBefore = this.#appliedBytes;
     this.#logBefore = this.#options.storage.logBytes;
   }

@@ -15,6 +15,7 @@
  * deletions that follow them. The other half is for votes, configurations, deletions, compactions
  * and leases.
  */
+import { assert } from "../../core/assert.ts";
 import type { Message } from "../../core/raft/message.ts";
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
 import { ENTRY_HEADER_BYTES, type Entry } from "../../core/raft/entry.ts";
@@ -74,6 +75,7 @@ export class FullDisk implements TurnPart {
   poll(_raft: Raft, now: number): void {
     const { storage, later, environment } = this.#context;
     if (now < this.#retryAt) return;
+    assert(!this.#isRetrying, "one attempt to reserve space is in flight at a time");
     if (this.#options.snapshots.isFreeing && now < this.#freeingUntil) {
       this.#retryAt = now + RETRY_MS;
       return;
@@ -107,6 +109,7 @@ export class FullDisk implements TurnPart {
   }
 
   #compact(): void {
+    assert(!this.#isCompacting, "one compaction is in flight at a time");
     const batch = this.#context.state.compaction(Number.POSITIVE_INFINITY);
     if (batch === undefined) return;
     const { record, commands } = batch;

@@ -10,6 +10,7 @@
  * a leader compacts history early unless it is kept "forever". The hard limits that no member may
  * exceed are part of the state and are enforced at apply time.
  */
+import { assert } from "../../core/assert.ts";
 import { EngineError, noSpace } from "../../errors.ts";
 import type { GrowthCost } from "../../core/kv/commands/growth-cost.ts";
 import type { SpaceRefusal } from "../../core/kv/commands/no-space.ts";
@@ -176,6 +177,7 @@ export class Quota implements TurnPart {
 
   /** Proposes a compaction. At most one is in flight. */
   #compact(raft: Raft, extra: number): void {
+    assert(raft.role === "leader", "only a leader compacts to free space");
     const { state, options, identity, bootId } = this.#context;
     const { dataBytesMax } = options;
     if (!raft.ready) return;
@@ -219,6 +221,7 @@ export class Quota implements TurnPart {
       this.#proposedKeys -= keys;
     }
     if (applied > 0) this.#proposed.splice(0, applied);
+    assert(this.#proposed.length > 0 || this.#proposedKeys === 0, "only entries in flight count as proposed");
   }
 
   #forget(): void {

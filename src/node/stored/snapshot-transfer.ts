@@ -7,6 +7,7 @@
  * The receiver builds the new state from the stream and writes it to a new store on disk. The new
  * state replaces the old one once the log references that store.
  */
+import { assert } from "../../core/assert.ts";
 import type { StateRestoring } from "../context/replicated-state.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
@@ -84,6 +85,7 @@ export class SnapshotSender {
       this.#begun = this.#options.send("snapshot", encodeSnapshotBegin({ term, transfer, meta: stream.meta }));
     }
     const paceAt = this.#pace.advance(now, lastIndex, this.#sent);
+    assert(this.#sent >= this.#acked, "acknowledged bytes are never sent again");
     if (this.#begun) this.#pump();
     return Math.min(this.#retryAt, paceAt);
   }
@@ -220,6 +222,7 @@ export class SnapshotReceiver<Restoring extends StateRestoring> {
       this.#expected += chunk.bytes.byteLength;
       this.#queue.push(chunk.bytes);
       this.#queuedBytes += chunk.bytes.byteLength;
+      assert(this.#received + this.#queuedBytes === this.#expected, "each accepted byte is either queued or written");
     }
     if (!this.#busy) this.#drain().catch((error: unknown) => this.giveUp(String(error)));
   }

@@ -8,6 +8,7 @@
  * - A follower receives such a snapshot from its leader, and writes no copy of its current state in
  *   the meantime.
  */
+import { assert } from "../../core/assert.ts";
 import { ImageWriter } from "../../storage/image.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
@@ -100,6 +101,7 @@ export class Snapshots implements TurnPart {
 
   /** Called once Raft has started. The log starts after `baseIndex`. */
   start(raft: Raft, baseIndex: number): void {
+    assert(this.#maker === undefined && this.#writer === undefined, "snapshots are started once");
     const { state, storage, options, environment, wake } = this.#context;
     const { kv } = state;
     if (kv !== undefined && usesStore(options)) {
@@ -224,6 +226,7 @@ export class Snapshots implements TurnPart {
 
   /** Runs the state's memory maintenance and persists its changes. */
   #make(): void {
+    assert((this.#maker === undefined) !== (this.#writer === undefined), "a node has either a snapshot maker or a store writer");
     if (!this.#context.state.maintain()) this.#context.wake();
     this.#dropReceiver();
     this.#maker?.poll();
@@ -342,7 +345,8 @@ export class Snapshots implements TurnPart {
         // roll back when the new state, which lacks them, replaces it.
         later(() => {
           if (this.#receiver === receiver) this.#receiver = undefined;
-          this.#context.raft!.onSnapshotInstalled(meta, resetLog);
+          assert(this.#context.raft !== undefined, "a stopped node installs no snapshot");
+          this.#context.raft.onSnapshotInstalled(meta, resetLog);
           this.#install(restoring, meta);
           if (sink instanceof StoreSink) this.#goOnIn(sink);
           report("has installed a snapshot");

@@ -19,6 +19,7 @@
  * If the disk is full, the batch is abandoned and retried later while the log keeps growing. A
  * batch needs memory for one slice, the pages, and the old data overwritten since the last batch.
  */
+import { assert } from "../../core/assert.ts";
 import { readSnapshot } from "../../core/kv/snapshots/writing.ts";
 import type { KvMachine, Pin } from "../../core/kv/machine/machine.ts";
 import { CAUSES } from "../../core/kv/table/event-queue.ts";
@@ -216,6 +217,7 @@ export class StoreWriter {
   }
 
   #run(target: StoreTarget): void {
+    assert(this.#running === undefined, "one batch is written at a time");
     const wasNew = this.#stored === undefined;
     this.#running = this.#write(target)
       .then((store) => this.#name(store, target.meta, wasNew))
@@ -269,6 +271,9 @@ export class StoreWriter {
     const { kv, storage } = this.#options;
     const { meta, endEvent, revision, compactRevision, pin } = target;
     const before = this.#stored;
+    assert(compactRevision <= revision, "history is not compacted beyond the current revision");
+    assert(revision >= (before?.revision ?? 0), "a store's revision never decreases");
+    assert(endEvent >= (before?.endEvent ?? 0), "a batch continues after the events that are already stored");
     const store = before?.store ?? (await storage.createStore());
     try {
       this.#parts.clear();

@@ -10,6 +10,7 @@
  * to local disk and referenced by the log before the machine restores it, and nothing is applied or
  * read until the restore completes.
  */
+import { assert } from "../../core/assert.ts";
 import { ByteWriter } from "../../core/bytes.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, assertInvariant, toWire } from "../../errors.ts";
@@ -110,6 +111,8 @@ export class UserState implements ReplicatedState {
   }
 
   begin(entry: StateEntry, call: CallId | undefined): void {
+    assert(this.isReady, "nothing is applied while a snapshot is being restored");
+    assert(this.#entry === undefined, "one entry is applied at a time");
     const wantResults = call !== undefined;
     this.#entry = entry;
     this.#wantResults = wantResults;
@@ -121,7 +124,8 @@ export class UserState implements ReplicatedState {
   }
 
   step(recordsMax: number): boolean {
-    const { index, term, clockMs: proposedAtMs } = this.#entry!;
+    assert(this.#entry !== undefined, "an entry was begun");
+    const { index, term, clockMs: proposedAtMs } = this.#entry;
     const slice = Math.max(1, Math.min(recordsMax, SLICE_COMMANDS));
     const commands: Command[] = [];
     while (this.#left > 0 && commands.length < slice) {
@@ -192,6 +196,7 @@ export class UserState implements ReplicatedState {
   }
   snapshot(): SnapshotSource | undefined {
     if (!this.isReady || this.#clock.now() < this.#snapshotNotBefore) return undefined;
+    assert(this.#entry === undefined, "a snapshot is taken between entries");
     try {
       const source = this.#machine.snapshot();
       return {
