@@ -343,6 +343,7 @@ export class Node {
     const raft = this.#raft;
     if (this.#phase === "failed") {
       assert(raft === undefined, "a failed node takes no part in Raft");
+      assert(this.#failure !== undefined, "a failed node knows why it failed");
       this.#rejectRemainingCalls();
       this.#flush();
       if (inbox.hasMore) this.#wake();

@@ -92,7 +92,7 @@ export function grantLease(context: CommandContext): void {
   context.complete(OP_LEASE_GRANT);
 }
 
-export function changeAccounts(context: CommandContext, onChanged: AccountsListener): void {
+export function applyAccountChange(context: CommandContext, onChanged: AccountsListener): void {
   const { data } = context;
   const change = readAccountChange(context.commands.value());
   if (change === undefined) return context.reject("malformed");

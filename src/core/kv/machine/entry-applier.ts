@@ -36,7 +36,7 @@ import type { Pins } from "../table/pins.ts";
 import type { CommandContext } from "./command-context.ts";
 import { CommandJudging } from "./command-judging.ts";
 import {
-  changeAccounts,
+  applyAccountChange,
   closeSession,
   compact,
   freeHistory,
@@ -249,7 +249,7 @@ export class EntryApplier {
     if (denial !== undefined) return context.reject(refusalOfDenial(denial));
     switch (context.commands.op) {
       case OP_ACCOUNTS:
-        return changeAccounts(context, this.#onAccountsChanged);
+        return applyAccountChange(context, this.#onAccountsChanged);
       case OP_DELETE_RANGE:
         return beginDeleteRange(context);
       case OP_DELETE_KEY:
