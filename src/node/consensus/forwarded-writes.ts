@@ -3,6 +3,7 @@
  *
  * A member has at most FORWARDED_BYTES_MAX in flight, which bounds what is buffered per member.
  */
+import { assert } from "../../core/assert.ts";
 import { BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
@@ -29,7 +30,7 @@ const RECORD_BYTES_MAX = 18 << 20;
 interface Inflow {
   readonly term: number;
   readonly bootId: number;
-  readonly isApart: boolean;
+  readonly isUrgent: boolean;
   /** The next expected ordinal. */
   next: number;
   acked: number;
@@ -101,6 +102,7 @@ export class ForwardedWrites {
 
   /** Proposes the first queued batch. Returns false if Raft accepts no more. */
   propose(raft: Raft): boolean {
+    assert(raft.term === this.#term, "a forwarded batch is proposed only in the term in which it arrived");
     const { from, commands, record } = this.waiting.first!;
     const { space } = this.#options;
     // The rejection goes through the log, so that the forwarder responds to its caller from there
@@ -142,15 +144,15 @@ export class ForwardedWrites {
     this.#inflows.clear();
   }
 
-  #inflow(from: MemberId, { term, isApart }: ForwardFrame, bootId: number): Inflow {
+  #inflow(from: MemberId, { term, isUrgent }: ForwardFrame, bootId: number): Inflow {
     let inflows = this.#inflows.get(from);
     if (inflows === undefined) {
       inflows = [];
       this.#inflows.set(from, inflows);
     }
-    let inflow = inflows.find((one) => one.bootId === bootId && one.isApart === isApart);
+    let inflow = inflows.find((one) => one.bootId === bootId && one.isUrgent === isUrgent);
     if (inflow === undefined) {
-      inflow = { term, bootId, isApart, next: 1, acked: 1, ackedAt: 0 };
+      inflow = { term, bootId, isUrgent, next: 1, acked: 1, ackedAt: 0 };
       inflows.push(inflow);
       if (inflows.length > INFLOWS_MAX) inflows.shift();
     }
