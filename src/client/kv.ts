@@ -1,22 +1,19 @@
 /** Types for keys, values, key ranges and the results of key-value operations. */
 import type { Consistency } from "../node/context/boundary.ts";
 import type { Lease } from "./lease.ts";
+import type { Bytes, LeaseId, CallOptions } from "./common-types.ts";
 
 export type { Consistency } from "../node/context/boundary.ts";
+export type { Bytes, CallOptions, LeaseId } from "./common-types.ts";
 
 export type Key = string | Uint8Array;
 export type Value = string | Uint8Array;
-/** Bytes returned to, and owned by, the caller. */
-export type Bytes = Uint8Array<ArrayBuffer>;
 
 /**
  * A position in the MVCC history. An empty store is at revision 1, and each request that changes
  * data increments it.
  */
 export type Revision = number;
-
-/** 16 lowercase hex digits. */
-export type LeaseId = string;
 
 export type ClusterId = string;
 /**
@@ -27,16 +24,6 @@ export type KeyRange = { readonly prefix: Key } | { readonly start: Key; readonl
 
 /** One key, or a range of keys. */
 export type Target = Key | KeyRange;
-
-export interface CallOptions {
-  readonly signal?: AbortSignal | undefined;
-  /**
-   * Deadline for the whole call, including queueing, retries and failover. Defaults to the engine's
-   * `timeoutMs` (5,000); Infinity disables it. If quorum has already been lost for longer than
-   * this, a call that needs it fails fast with UNAVAILABLE.
-   */
-  readonly timeoutMs?: number | undefined;
-}
 
 export interface ReadOptions extends CallOptions {
   /** Defaults to the engine's `consistency` ("linearizable"). */

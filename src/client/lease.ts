@@ -1,5 +1,5 @@
 /** Leases, and the common interface of everything that is held through keep-alives. */
-import type { Bytes, LeaseId, CallOptions } from "./kv.ts";
+import type { Bytes, LeaseId, CallOptions } from "./common-types.ts";
 
 /** Maximum time that close() on a lease or lock waits for the cluster. */
 export const LEASE_CLOSE_MS = 1_000;

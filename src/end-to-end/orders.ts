@@ -3,8 +3,7 @@
  * all plain data. Also starts clusters of such nodes.
  */
 import type { Consistency } from "d-engine";
-import type { OperationBody, ReadValue } from "../testing/checkers/history.ts";
-import type { TxnAnswer } from "../testing/checkers/txn-model.ts";
+import type { OperationBody, ReadValue, TxnAnswer } from "../testing/checkers/history.ts";
 import { ProcessCluster, type ClusterOptions, type CommonOrder, type NodeProcess } from "./process-cluster.ts";
 
 export interface WriteLoad {

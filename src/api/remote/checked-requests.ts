@@ -5,7 +5,7 @@
  */
 import { refusalError } from "../../client/calls/refusal-errors.ts";
 import type { Freshness } from "../../client/calls/call-sender.ts";
-import type { WatchOrder } from "../../client/watches/watches.ts";
+import type { WatchOrder } from "../../client/watches/feed.ts";
 import { BATCH_PREFIX_BYTES, writeBatchSession } from "../../core/batch.ts";
 import * as command from "../../core/kv/commands/command.ts";
 import { checkTxn } from "../../core/kv/commands/txn-check.ts";

@@ -2,9 +2,9 @@
  * A remote client's watch. It shares a feed with all identical watches on this thread, and relays
  * the feed's entries while the client has credit.
  */
-import { FeedMember, type WatchReader } from "../../client/watches/feed-member.ts";
-import type { WatchFeed } from "../../client/watches/feed.ts";
-import type { LocalWatches, WatchOrder } from "../../client/watches/watches.ts";
+import { FeedMember } from "../../client/watches/feed-member.ts";
+import type { WatchFeed, WatchOrder, WatchReader } from "../../client/watches/feed.ts";
+import type { LocalWatches } from "../../client/watches/watches.ts";
 import type { EngineError } from "../../errors.ts";
 import type { CallId, FromNode, Watched } from "../../node/context/boundary.ts";
 import { watchedOf } from "./protocol.ts";

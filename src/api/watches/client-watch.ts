@@ -1,9 +1,10 @@
 /** A single watch on a Watch service stream. It holds the client's request and sends its responses. */
 import type { KeyInterval } from "../../core/bytes.ts";
 import { EngineError } from "../../errors.ts";
+import type { WatchRights } from "../../client/watches/judged-watch.ts";
 import { cancelReasonOf, ETCD_ERRORS } from "../etcd-errors.ts";
-import { WHOLE_BYTES_MAX, type WatchFeed } from "../../client/watches/feed.ts";
-import { FeedMember, READ_ALONE, type WatchReader } from "../../client/watches/feed-member.ts";
+import { WHOLE_BYTES_MAX, type WatchFeed, type WatchReader } from "../../client/watches/feed.ts";
+import { FeedMember, READ_ALONE } from "../../client/watches/feed-member.ts";
 import type { PackedEvents } from "../backend.ts";
 import { LongRevision } from "../long-revision.ts";
 import {
@@ -16,7 +17,33 @@ import {
   watchIdField,
   type EventBatch,
 } from "../watch-responses.ts";
-import type { CreateRequest, Creation, WatchStream } from "./watch-stream.ts";
+import type { MessageInit, ProtoMessage } from "../schema/messages.ts";
+import type { ServiceContext } from "../service-context.ts";
+
+export type CreateRequest = ProtoMessage<"etcdserverpb.WatchCreateRequest">;
+
+/** A request's watch and, once known, its response. */
+export interface Creation {
+  readonly watch: StreamWatch | undefined;
+  response: MessageInit<"etcdserverpb.WatchResponse"> | undefined;
+}
+
+/** A watch's interface to its stream. `WatchStream` documents the members. */
+export interface StreamWatchOwner {
+  readonly context: ServiceContext;
+  readonly rights: WatchRights;
+  readonly barrier: number;
+  isReady(watch: StreamWatch): boolean;
+  sendParts(first: Uint8Array, second: Uint8Array, third: Uint8Array): void;
+  sendLong(before: Uint8Array, revision: LongRevision): Promise<void>;
+  onCreated(watch: StreamWatch, revision: number): void;
+  onRefused(watch: StreamWatch, reason: string): void;
+  onDenied(watch: StreamWatch, reason: string): void;
+  onCompacted(watch: StreamWatch, compactRevision: number): void;
+  onBarrierReached(watch: StreamWatch): void;
+  onProgress(watch: StreamWatch, revision: number): void;
+  fail(error: unknown): void;
+}
 
 export class StreamWatch implements WatchReader {
   readonly gathers = true;
@@ -25,7 +52,7 @@ export class StreamWatch implements WatchReader {
   readonly startRevision: number;
   readonly wantsProgress: boolean;
   readonly takesParts: boolean;
-  readonly #stream: WatchStream;
+  readonly #stream: StreamWatchOwner;
   readonly #idField: Uint8Array;
   /** The encoded watch ID field followed by the fragment flag. */
   readonly #idAndMore: Uint8Array | undefined;
@@ -43,7 +70,7 @@ export class StreamWatch implements WatchReader {
   #isAnswered = false;
   #isOpen = true;
 
-  constructor(stream: WatchStream, id: string, order: { readonly request: CreateRequest; readonly interval: KeyInterval }) {
+  constructor(stream: StreamWatchOwner, id: string, order: { readonly request: CreateRequest; readonly interval: KeyInterval }) {
     const { request, interval } = order;
     const { start_revision: startRevision, progress_notify: wantsProgress } = request;
     this.id = id;

@@ -13,12 +13,11 @@ import { isOpenEnd, readInterval } from "../intervals.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 import type { LongRevision } from "../long-revision.ts";
-import { StreamWatch } from "./client-watch.ts";
+import { StreamWatch, type CreateRequest, type Creation, type StreamWatchOwner } from "./client-watch.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { WatchRights } from "../../client/watches/judged-watch.ts";
 
 type WireWatchRequest = ProtoMessage<"etcdserverpb.WatchRequest">;
-export type CreateRequest = ProtoMessage<"etcdserverpb.WatchCreateRequest">;
 type ResponseInit = MessageInit<"etcdserverpb.WatchResponse">;
 /** The call that a WatchStream serves. */
 export type WatchCall = DuplexStream<WireWatchRequest, ServiceAnswer<"etcdserverpb.WatchResponse">>;
@@ -43,13 +42,7 @@ const ANSWERED_KEPT = 1_024;
 
 const ALL = Uint8Array.of(0);
 
-/** A request's watch and, once known, its response. */
-export interface Creation {
-  readonly watch: StreamWatch | undefined;
-  response: ResponseInit | undefined;
-}
-
-export class WatchStream {
+export class WatchStream implements StreamWatchOwner {
   readonly context: ServiceContext;
   readonly rights: WatchRights;
   readonly #call: WatchCall;

@@ -2,11 +2,9 @@
  * Certificates for auto-tls and peer-auto-tls. Reading the settings creates no files: only `serve`
  * generates the certificates and fills their paths into the settings.
  */
-import path from "node:path";
 import { parseAddress } from "../../host/address.ts";
-import { ownCertificate, type OwnCertificate } from "../certificates/own-certificate.ts";
+import type { OwnCertificate } from "../certificates/own-certificate.ts";
 import type { ListenUrl } from "./listen-urls.ts";
-import type { NodeConfig } from "./node-config.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
 /** Placeholder for the path of a file that has yet to be generated. */
@@ -33,26 +31,4 @@ export function ownCertificateOf(
 ): OwnCertificate {
   const years = settings.number("self-signed-cert-validity", { min: 1, max: YEARS_MAX }) ?? 1;
   return { use, hosts: urls.flatMap(({ place }) => parseAddress(place)?.host ?? []), lifeMs: years * YEAR_MS };
-}
-
-/**
- * Returns the settings with the certificate files filled in, generating any that are missing. If
- * `isKept`, they are stored in the data directory for reuse.
- */
-export async function withOwnCertificates(settings: NodeConfig, isKept: boolean): Promise<NodeConfig> {
-  const { engine, serve, ownCertificates } = settings;
-  const dataDir = isKept && engine.dataDir !== "memory:" ? path.resolve(String(engine.dataDir)) : undefined;
-  let { tls } = serve;
-  let { peer } = engine;
-  for (const wanted of ownCertificates) {
-    // oxlint-disable-next-line no-await-in-loop -- two at most
-    const files = await ownCertificate(wanted, dataDir);
-    if (wanted.use === "client") tls = { ...tls, ...files };
-    else if (peer !== undefined) peer = { ...peer, tls: { ...peer.tls, ...files } };
-  }
-  return {
-    ...settings,
-    engine: { ...engine, peer },
-    serve: { ...serve, tls },
-  };
 }

@@ -1,4 +1,5 @@
 /** Maps settings to the options of Engine.open and serve(). */
+import path from "node:path";
 import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limits.ts";
 import type { EngineOptions, HistoryOptions } from "../../client/options/engine-options.ts";
 import { WATCHERS_CEILING } from "../../client/options/memory-bounds.ts";
@@ -6,7 +7,7 @@ import type { ServeOptions } from "../../server/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import { FRONT_ENDS_MAX, STREAMS_CEILING } from "../../server/serve-options.ts";
 import { durationMs } from "../duration.ts";
-import type { OwnCertificate } from "../certificates/own-certificate.ts";
+import { type OwnCertificate, ownCertificate } from "../certificates/own-certificate.ts";
 import { usageError } from "../exit.ts";
 import { auditOf } from "./audit-config.ts";
 import { clientListeners } from "./client-config.ts";
@@ -143,4 +144,26 @@ function historyOf(settings: SettingsReader): HistoryOptions | "forever" | undef
   }
   const ms = /^\d+$/.test(retention) ? Number(retention) * HOUR_MS : durationMs(retention, "auto-compaction-retention");
   return { ms };
+}
+
+/**
+ * Returns the settings with the certificate files filled in, generating any that are missing. If
+ * `isKept`, they are stored in the data directory for reuse.
+ */
+export async function withOwnCertificates(settings: NodeConfig, isKept: boolean): Promise<NodeConfig> {
+  const { engine, serve, ownCertificates } = settings;
+  const dataDir = isKept && engine.dataDir !== "memory:" ? path.resolve(String(engine.dataDir)) : undefined;
+  let { tls } = serve;
+  let { peer } = engine;
+  for (const wanted of ownCertificates) {
+    // oxlint-disable-next-line no-await-in-loop -- two at most
+    const files = await ownCertificate(wanted, dataDir);
+    if (wanted.use === "client") tls = { ...tls, ...files };
+    else if (peer !== undefined) peer = { ...peer, tls: { ...peer.tls, ...files } };
+  }
+  return {
+    ...settings,
+    engine: { ...engine, peer },
+    serve: { ...serve, tls },
+  };
 }

@@ -18,8 +18,7 @@ import { EXIT, ExitError } from "../exit.ts";
 import { startError } from "../serving/start-error.ts";
 import { withDiscovered } from "./discovery.ts";
 import { DEFAULT, loadConfig, type Config, type Remark } from "./load-config.ts";
-import { nodeConfig, type NodeConfig } from "./node-config.ts";
-import { withOwnCertificates } from "./auto-tls.ts";
+import { nodeConfig, type NodeConfig, withOwnCertificates } from "./node-config.ts";
 
 export interface ReadConfig {
   readonly config: Config;

@@ -7,46 +7,30 @@ import { withShortBounds } from "../../core/kv/limits.ts";
 import { asEngineError, type EngineError } from "../../errors.ts";
 import type { Watched } from "../../node/context/boundary.ts";
 import { copyOf } from "../calls/calls.ts";
-import type { WatchFeed } from "./feed.ts";
+import type { WatchFeed, WatchOrder, WatchReader, FeedOwner, FeedSubscriber } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
-import type { LocalWatches, WatchOrder } from "./watches.ts";
 import type { Need } from "../../core/kv/accounts/judge.ts";
 import { WaitingReader, type WatchRights } from "./judged-watch.ts";
-
-/** The consumer of a watch. */
-export interface WatchReader {
-  /**
-   * Whether the reader takes several revisions at a time, and large revisions whole. Other readers
-   * take the node's messages one by one.
-   */
-  readonly gathers: boolean;
-  /** Returns whether the reader can accept more. If not, it must call wake() as soon as it can. */
-  isReady(): boolean;
-  /** Signals that every event after `revision` will follow. Called first, and again after a restore. */
-  onRegistered(revision: number): void;
-  /**
-   * Consumes feed entries (events or parts of a reset) from position `at` up to `end`. Returns the
-   * position of the first unconsumed entry, `at` itself to wait for more, or READ_ALONE if the
-   * entry can only be consumed from a private feed.
-   */
-  take(feed: WatchFeed, at: number, end: number): number;
-  /** Signals that there are no further events up to this revision. */
-  onProgress(revision: number): void;
-  /** Signals that the watch has ended because the history it needs was compacted. */
-  onCompacted(compactRevision: number): void;
-  /** Signals that nothing more will arrive. Earlier entries can still be consumed. */
-  onEnd(error: EngineError): void;
-}
 
 /** Returned by WatchReader.take() if the reader needs a private feed for an entry. */
 export const READ_ALONE = -1;
 
-export class FeedMember {
+/** A watch's interface to the manager of all watches on its thread. `LocalWatches` documents the members. */
+export interface WatchRegistry extends Pick<FeedOwner, "revision" | "findFeed" | "share"> {
+  readonly restores: number;
+  readonly ended: EngineError | undefined;
+  readonly progressRefusal: EngineError | undefined;
+  admit(): EngineError | undefined;
+  release(): void;
+  openFeed(order: WatchOrder, entries?: readonly FeedEntry[]): WatchFeed;
+}
+
+export class FeedMember implements FeedSubscriber {
   /** Replaced by a placeholder while authorization is pending. */
   reader: WatchReader;
   readonly #rights: WatchRights | undefined;
   #releaseRights: (() => void) | undefined;
-  readonly #watches: LocalWatches;
+  readonly #watches: WatchRegistry;
   #order: WatchOrder;
   #isOpen = false;
   #isRegistered = false;
@@ -72,7 +56,7 @@ export class FeedMember {
   waitsAt = -1;
 
   /** Without `rights`, the watch runs as the application. */
-  constructor(watches: LocalWatches, order: WatchOrder, reader: WatchReader, rights?: WatchRights) {
+  constructor(watches: WatchRegistry, order: WatchOrder, reader: WatchReader, rights?: WatchRights) {
     this.#rights = rights;
     this.#watches = watches;
     this.#order = { ...order, interval: withShortBounds(order.interval) };

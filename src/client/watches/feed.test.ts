@@ -3,7 +3,8 @@ import { test } from "node:test";
 import { intervalOf } from "../../core/bytes.ts";
 import { internalsOf } from "../opening/engine-internals.ts";
 import { Replicas } from "../recipes/test/replicas.ts";
-import { FeedMember, type WatchReader } from "./feed-member.ts";
+import { FeedMember } from "./feed-member.ts";
+import type { WatchReader } from "./feed.ts";
 
 test("a reader that declines events and is woken while its feed is throttled receives all of them", async (context) => {
   const sim = await Replicas.open(context);

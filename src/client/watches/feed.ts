@@ -12,10 +12,9 @@
  * back only for what the watch has consumed.
  */
 import type { EngineError } from "../../errors.ts";
-import type { Watched } from "../../node/context/boundary.ts";
+import type { Watched, ToNode } from "../../node/context/boundary.ts";
+import type { Clock } from "../../host/clock.ts";
 import { FeedEntry, type SharedResponse } from "./feed-entry.ts";
-import type { FeedMember } from "./feed-member.ts";
-import type { LocalWatches, WatchOrder } from "./watches.ts";
 import { WATCH_OUTPUT_BYTES } from "../../core/kv/limits.ts";
 
 /** Limits on a feed's log: overall if any reader batches, and otherwise per reader. */
@@ -36,6 +35,69 @@ export const WHOLE_BYTES_MAX: number = 8 << 20;
 const REST_SHARE = 3;
 const REST_MS_MAX = 20;
 
+/** Which events a watch wants, and where it starts. */
+export type WatchOrder = Omit<ToNode & { readonly kind: "watch" }, "kind" | "call" | "creditBytes">;
+
+/** The consumer of a watch. */
+export interface WatchReader {
+  /**
+   * Whether the reader takes several revisions at a time, and large revisions whole. Other readers
+   * take the node's messages one by one.
+   */
+  readonly gathers: boolean;
+  /** Returns whether the reader can accept more. If not, it must call wake() as soon as it can. */
+  isReady(): boolean;
+  /** Signals that every event after `revision` will follow. Called first, and again after a restore. */
+  onRegistered(revision: number): void;
+  /**
+   * Consumes feed entries (events or parts of a reset) from position `at` up to `end`. Returns the
+   * position of the first unconsumed entry, `at` itself to wait for more, or READ_ALONE if the
+   * entry can only be consumed from a private feed.
+   */
+  take(feed: WatchFeed, at: number, end: number): number;
+  /** Signals that there are no further events up to this revision. */
+  onProgress(revision: number): void;
+  /** Signals that the watch has ended because the history it needs was compacted. */
+  onCompacted(compactRevision: number): void;
+  /** Signals that nothing more will arrive. Earlier entries can still be consumed. */
+  onEnd(error: EngineError): void;
+}
+
+/** A feed's interface to one of its watches. `FeedMember` documents the members. */
+export interface FeedSubscriber {
+  readonly reader: WatchReader;
+  readonly hasMore: boolean;
+  told: number;
+  feed: WatchFeed | undefined;
+  at: number;
+  isQueued: boolean;
+  isBlocked: boolean;
+  waitsAt: number;
+  onRegistered(revision: number): void;
+  onTaken(watched: Watched): void;
+  onProgress(revision: number, isPeriodic: boolean): void;
+  onCaughtUp(): void;
+  onCompacted(compactRevision: number): void;
+  readAlone(next?: readonly FeedEntry[]): void;
+  close(): void;
+}
+
+/** A feed's interface to the manager of all feeds on its thread. `LocalWatches` documents the members. */
+export interface FeedOwner {
+  bytes: number;
+  readonly bytesMax: number;
+  readonly count: number;
+  readonly isFull: boolean;
+  readonly clock: Clock;
+  revision(): number;
+  findFeed(order: WatchOrder): WatchFeed | undefined;
+  share(feed: WatchFeed, isLive: boolean): void;
+  forget(feed: WatchFeed): void;
+  requestProgress(feed: WatchFeed): void;
+  onWork(feed: WatchFeed): void;
+  pay(feed: WatchFeed, bytes: number): void;
+}
+
 export class WatchFeed {
   /** The watch's ID on the node. */
   readonly id: number;
@@ -45,15 +107,15 @@ export class WatchFeed {
   isLive = false;
   /** The key under which identical watches can join, or undefined if the feed is not shared. */
   key: string | undefined = undefined;
-  readonly #watches: LocalWatches;
-  readonly #members = new Set<FeedMember>();
+  readonly #watches: FeedOwner;
+  readonly #members = new Set<FeedSubscriber>();
   /** Number of members with batching readers. */
   #gathering = 0;
   #isRegistered = false;
   /** Set once nothing more will arrive from the node. */
   #isOver = false;
   /** The members to serve in this pass, round-robin, and the index of the next one. */
-  #queue: FeedMember[] = [];
+  #queue: FeedSubscriber[] = [];
   #next = 0;
   /**
    * State of the current pass, which delivers the entries before #passHead. Other feeds are served
@@ -88,7 +150,7 @@ export class WatchFeed {
 
   /** `entries` are those that the first member still needs from its previous feed. */
   constructor(
-    watches: LocalWatches,
+    watches: FeedOwner,
     { id, order, creditBytes }: { readonly id: number; readonly order: WatchOrder; readonly creditBytes: number },
     entries: readonly FeedEntry[],
   ) {
@@ -104,7 +166,7 @@ export class WatchFeed {
     return this.#owedBytes;
   }
 
-  get members(): readonly FeedMember[] {
+  get members(): readonly FeedSubscriber[] {
     return [...this.#members];
   }
 
@@ -147,12 +209,12 @@ export class WatchFeed {
   }
 
   /** Adds the first watch, positioned at the first entry. */
-  joinFirst(member: FeedMember): void {
+  joinFirst(member: FeedSubscriber): void {
     this.#add(member, this.#first);
   }
 
   /** Adds a watch that starts at the current store revision, `revision`. */
-  join(member: FeedMember, revision: number): void {
+  join(member: FeedSubscriber, revision: number): void {
     this.#add(member, this.head);
     if (this.#isRegistered) member.onRegistered(Math.max(revision, this.#lastRevision));
   }
@@ -161,7 +223,7 @@ export class WatchFeed {
    * Adds a watch that needs only the events after member.told. Returns false if the log does not
    * have all of them.
    */
-  joinBehind(member: FeedMember): boolean {
+  joinBehind(member: FeedSubscriber): boolean {
     const { told } = member;
     if (this.isLive ? !this.#isRegistered || told < this.#lostRevision : this.#first > 0) return false;
     let at = this.head;
@@ -172,7 +234,7 @@ export class WatchFeed {
     return true;
   }
 
-  leave(member: FeedMember): void {
+  leave(member: FeedSubscriber): void {
     this.#remove(member);
     if (this.#members.size === 0) this.#close();
     else this.#settle();
@@ -190,7 +252,7 @@ export class WatchFeed {
    * Must be called when a member's reader becomes ready again. Serves it immediately, so that the
    * caller can see whether the reader can accept more.
    */
-  wake(member: FeedMember): void {
+  wake(member: FeedSubscriber): void {
     member.isBlocked = false;
     // The reader's own reason for declining entries may no longer apply.
     member.waitsAt = -1;
@@ -214,7 +276,7 @@ export class WatchFeed {
     return this.#serve(member);
   }
 
-  #serve(member: FeedMember): number {
+  #serve(member: FeedSubscriber): number {
     const { at, reader } = member;
     if (at === this.head) return 0;
     if (!reader.isReady()) {
@@ -270,7 +332,7 @@ export class WatchFeed {
     if (this.hasWork) this.#pass = "beginning";
   }
 
-  #send(member: FeedMember): number {
+  #send(member: FeedSubscriber): number {
     const { at, told, reader } = member;
     const entry = this.entry(at);
     const { what, compactRevision } = entry.watched;
@@ -314,7 +376,7 @@ export class WatchFeed {
    * Called when the member has everything up to `revision`. It joins the live feed, or this feed
    * becomes the live one.
    */
-  #onCaughtUp(member: FeedMember, revision: number): void {
+  #onCaughtUp(member: FeedSubscriber, revision: number): void {
     if (revision < member.told || this.#isOver) return;
     member.told = revision;
     const live = this.#watches.findFeed({ ...this.order, fromRevision: undefined });
@@ -323,7 +385,7 @@ export class WatchFeed {
     member.onCaughtUp();
   }
 
-  #add(member: FeedMember, at: number): void {
+  #add(member: FeedSubscriber, at: number): void {
     this.#members.add(member);
     if (member.reader.gathers) this.#gathering++;
     member.feed = this;
@@ -342,7 +404,7 @@ export class WatchFeed {
     this.#fit();
   }
 
-  #remove(member: FeedMember): void {
+  #remove(member: FeedSubscriber): void {
     this.#members.delete(member);
     if (member.reader.gathers) this.#gathering--;
     member.feed = undefined;
@@ -353,7 +415,7 @@ export class WatchFeed {
     }
   }
 
-  #move(member: FeedMember, to: number): void {
+  #move(member: FeedSubscriber, to: number): void {
     this.entry(member.at).members--;
     member.at = to;
     if (to === this.head) this.#atHead++;
@@ -362,7 +424,7 @@ export class WatchFeed {
     this.#settle();
   }
 
-  #enqueue(member: FeedMember): void {
+  #enqueue(member: FeedSubscriber): void {
     if (member.isQueued) return;
     member.isQueued = true;
     this.#queue.push(member);
@@ -464,14 +526,14 @@ export class WatchFeed {
    * Moves a member to a private feed because the entries it needs are gone, or it needs them
    * delivered differently.
    */
-  #lose(member: FeedMember): void {
+  #lose(member: FeedSubscriber): void {
     const next = member.reader.gathers ? [] : this.#nextEvents(member);
     this.leave(member);
     member.readAlone(next);
   }
 
   /** Returns the member's next complete revisions from the log, up to the usual credit. */
-  #nextEvents({ at, told }: FeedMember): readonly FeedEntry[] {
+  #nextEvents({ at, told }: FeedSubscriber): readonly FeedEntry[] {
     const entries: FeedEntry[] = [];
     let whole = 0;
     let bytes = 0;
@@ -553,7 +615,7 @@ export class WatchFeed {
     }
   }
 
-  #hasServed(member: FeedMember): boolean {
+  #hasServed(member: FeedSubscriber): boolean {
     const { at } = member;
     this.#serve(member);
     return member.at !== at;

@@ -1,7 +1,7 @@
 /** Authorizes a user's watch when it opens, and again whenever users or roles change. */
 import type { Need } from "../../core/kv/accounts/judge.ts";
 import type { EngineError } from "../../errors.ts";
-import type { WatchReader } from "./feed-member.ts";
+import type { WatchReader } from "./feed.ts";
 
 /** One caller's permissions. See auth/gate.ts for method documentation. */
 export interface WatchRights {

@@ -6,9 +6,9 @@ import { copyOf } from "../calls/calls.ts";
 import type { KeyValue, Revision } from "../kv.ts";
 import type { Watch, WatchBatch } from "../watch.ts";
 import { createKeyValue } from "../decoded-kv.ts";
-import type { WatchFeed } from "./feed.ts";
+import type { WatchFeed, WatchReader } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
-import type { FeedMember, WatchReader } from "./feed-member.ts";
+import type { FeedMember } from "./feed-member.ts";
 
 /** Resolves a next() call. Given a promise, the call adopts its outcome. */
 type Waiter = (result: IteratorResult<WatchBatch> | PromiseLike<never>) => void;

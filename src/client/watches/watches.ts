@@ -16,9 +16,9 @@ import { toTargetInterval } from "../calls/arguments.ts";
 import type { EngineContext } from "../calls/call-context.ts";
 import type { Target } from "../kv.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
-import { WatchFeed } from "./feed.ts";
+import { WatchFeed, type WatchOrder, type FeedOwner } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
-import { FeedMember } from "./feed-member.ts";
+import { FeedMember, type WatchRegistry } from "./feed-member.ts";
 import { LocalWatch } from "./local-watch.ts";
 import type { WatchRights } from "./judged-watch.ts";
 
@@ -46,11 +46,8 @@ const PLAIN_LIST_MAX = 16;
 const PAY_MS = 20;
 const RETRY_MS = 1_000;
 
-/** Which events a watch wants, and where it starts. */
-export type WatchOrder = Omit<ToNode & { readonly kind: "watch" }, "kind" | "call" | "creditBytes">;
-
 /** One per engine. */
-export class LocalWatches {
+export class LocalWatches implements FeedOwner, WatchRegistry {
   /** Bytes buffered in all feeds' logs beyond the node's credit, and the limit on them. */
   bytes = 0;
   bytesMax: number = WATCHES_BYTES_MAX;

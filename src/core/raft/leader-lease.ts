@@ -17,20 +17,6 @@ import { agreedValue, isSoleVoter } from "./quorum.ts";
 import { SUSPENSION_MS } from "./options.ts";
 import type { RaftState } from "./state.ts";
 
-/** A member's leader lease state. */
-export class LeaderLeaseState {
-  /** The time at which the latest confirmed round was sent. */
-  confirmedSentAt: number = Number.NEGATIVE_INFINITY;
-  /** The first round that counts. Confirmations of earlier rounds are ignored. */
-  roundMin = 0;
-  /** The term in which this member sent TimeoutNow, or 0. */
-  forfeitedTerm = 0;
-  /** The wall clock minus the monotonic clock, as of the first comparison or the last suspension. */
-  clockOffset: number | undefined;
-  /** The shortest time for which any peer rejects vote requests after hearing from a leader. */
-  stickinessMsMin: number = Number.POSITIVE_INFINITY;
-}
-
 /** Returns the monotonic time until which lease reads may be served, or 0 if there is no lease. */
 export function leaseUntil(state: RaftState): number {
   const { lease, timing } = state;

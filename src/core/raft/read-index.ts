@@ -10,58 +10,14 @@
  * completes within electionTimeoutMs, with undefined if no index was obtained by then. The caller
  * serves the read once the index has been applied.
  */
-import type { MemberId } from "./configuration.ts";
 import { onRoundConfirmed } from "./leader-lease.ts";
 import type { ReadIndex, ReadIndexReply } from "./message.ts";
 import { PENDING_READS_MAX } from "./options.ts";
 import { agreedValue } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
-
-/** Reads that arrived at the same time. */
-interface ReadBatch {
-  readonly askedAt: number;
-  /** Local reads, by the caller's request IDs. */
-  readonly own: number[];
-  /** Reads forwarded by peers. */
-  readonly remote: { readonly from: MemberId; readonly requestId: number }[];
-}
-
-/** A heartbeat round that a quorum has not confirmed yet. */
-interface Round {
-  readonly round: number;
-  readonly sentAt: number;
-  /** The commit index when the round was sent. */
-  readonly index: number;
-  readonly batches: readonly ReadBatch[];
-}
-
-interface Forward {
-  readonly askedAt: number;
-  readonly batches: readonly ReadBatch[];
-}
+import type { ReadBatch, Round } from "./read-queue.ts";
 
 const NO_BATCHES: readonly ReadBatch[] = [];
-
-/**
- * Pending reads, in three FIFO stages: waiting for a leader, for a round to be confirmed, or for
- * the leader's response.
- */
-export class ReadQueue {
-  waiting: ReadBatch[] = [];
-  rounds: Round[] = [];
-  readonly forwards: Map<number, Forward> = new Map();
-  /** The number of reads in all stages, at most PENDING_READS_MAX. */
-  count = 0;
-  /**
-   * The ID of the next request to the leader. It starts at a random number so that a late reply to
-   * a request from before a restart cannot match a new one.
-   */
-  nextForwardId: number;
-
-  constructor(random: () => number) {
-    this.nextForwardId = random() * 2 ** 20;
-  }
-}
 
 /** Enqueues a local read. If too many reads are pending, it completes with undefined. */
 export function requestRead(state: RaftState, requestId: number): void {

@@ -7,16 +7,22 @@ import { assert } from "../assert.ts";
 import type { Configuration, MemberId } from "./configuration.ts";
 import { ElectionState } from "./election-state.ts";
 import type { Entry } from "./entry.ts";
-import { LeaderLeaseState } from "./leader-lease.ts";
+import { LeaderLeaseState } from "./leader-lease-state.ts";
 import { LeaseClock, readingSince, type MachineTime } from "./lease-clock.ts";
 import { RaftLog } from "./log.ts";
 import { configurationOf, ConfigurationHistory } from "./membership.ts";
 import type { Message, SnapshotMeta } from "./message.ts";
 import { type RaftLimits, type RaftOptions, type RaftTiming, resolveRaftLimits, resolveTiming } from "./options.ts";
 import type { Progress } from "./progress.ts";
-import { ReadQueue } from "./read-index.ts";
+import { ReadQueue } from "./read-queue.ts";
 import type { LogRead, LostTail, ReadState, Role, SnapshotSend, Vote } from "./ready.ts";
-import type { Transfer } from "./transfer.ts";
+
+/** A transfer in progress. `sent` is true once TimeoutNow has been sent to the target. */
+export interface Transfer {
+  readonly to: MemberId;
+  readonly deadline: number;
+  sent: boolean;
+}
 
 export class RaftState {
   readonly id: MemberId;

@@ -12,13 +12,6 @@ import type { Progress } from "./progress.ts";
 import { isTransferTarget } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
 
-/** A transfer in progress. `sent` is true once TimeoutNow has been sent to the target. */
-export interface Transfer {
-  readonly to: MemberId;
-  readonly deadline: number;
-  sent: boolean;
-}
-
 /**
  * Starts a transfer. Returns undefined on success, or a message explaining why it was rejected. If
  * `to` is undefined, the target is the most up-to-date voter.

@@ -23,7 +23,7 @@ import type { Hello } from "../../transport/transport.ts";
 import type { FeatureLevelState } from "../context/boundary.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
-import { isActive } from "./member-changes.ts";
+import { isActive } from "./member-activity.ts";
 
 /** Prefix of the rejection reason. */
 const REFUSAL = "level: ";

@@ -34,7 +34,8 @@ import { randomId, type Random } from "../../host/random.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import { tooOld } from "./feature-levels.ts";
 import type { LostDisks } from "./lost-disks.ts";
-import { isActive, NOT_UPGRADED } from "./member-changes.ts";
+import { NOT_UPGRADED } from "./member-changes.ts";
+import { isActive } from "./member-activity.ts";
 import {
   decodeJoinAnswer,
   decodeJoinQuestion,

@@ -39,6 +39,7 @@ import {
   encodeChangeRefused,
   encodeRepaired,
 } from "../frames/member-frames.ts";
+import { isActive } from "./member-activity.ts";
 
 /** Maximum number of pending requests from local callers. */
 const CHANGES_MAX = 64;
@@ -379,11 +380,6 @@ function changed(
 /** Returns whether a new member is replacing a lost one. Until that completes, both have the same name. */
 export function isReplacing({ members }: Configuration): boolean {
   return members.some(({ name }, at) => name !== "" && members.findIndex((other) => other.name === name) < at);
-}
-
-/** Returns whether the member is the leader or has recently been heard from by it. */
-export function isActive(raft: Raft, id: MemberId): boolean {
-  return id === raft.id || raft.progressOf(id)?.active === true;
 }
 
 export function hasCaughtUp(raft: Raft, id: MemberId): boolean {

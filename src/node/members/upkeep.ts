@@ -20,7 +20,8 @@ import type { ConfigurationChange } from "../../core/raft/membership.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
-import { hasCaughtUp, isActive, isSettled } from "./member-changes.ts";
+import { hasCaughtUp, isSettled } from "./member-changes.ts";
+import { isActive } from "./member-activity.ts";
 
 /** Unreachable voters are demoted without a replacement only if this many voters remain. */
 const VOTERS_MIN = 3;

@@ -16,14 +16,13 @@ import { KV_HEADER_BYTES } from "../../core/kv/table/packed-kv.ts";
 import { DELETE_HEADER_BYTES, SNAPSHOT_HEADER_BYTES, TAG_BASE, TAG_PUT } from "../../core/kv/snapshots/format.ts";
 import { SnapshotFault, SnapshotRestoring } from "../../core/kv/snapshots/restoring.ts";
 import { createTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
-import type { Pin } from "../../core/kv/machine/machine.ts";
+import type { Pin, KvMachine } from "../../core/kv/machine/machine.ts";
 import { assertInvariant, EngineError } from "../../errors.ts";
 import type { Random } from "../../host/random.ts";
 import { readPages } from "../../storage/image.ts";
 import { numberKey, readNumberKey } from "../../storage/records/record-index.ts";
 import { readRecords } from "../../storage/records/store-format.ts";
 import type { StateStore } from "../../storage/storage.ts";
-import type { NodeMachine } from "./node-machine.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { PlacesInRevision } from "./places-in-revision.ts";
 
@@ -60,7 +59,10 @@ export async function loadStoredState(
   store: StateStore,
   random: Random,
   onProgress: (done: number) => void,
-): Promise<{ readonly machine: NodeMachine; readonly stored: StoredSoFar | undefined }> {
+): Promise<{
+  readonly machine: { readonly kv: KvMachine; readonly table: PackedTable };
+  readonly stored: StoredSoFar | undefined;
+}> {
   const { header } = store;
   assertInvariant(header !== undefined, "a store that the log names has a header");
   const table = createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });

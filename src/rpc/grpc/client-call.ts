@@ -7,7 +7,7 @@ import { bytesOf, MessageReader, WAITING_MESSAGE_BYTES, writeMessage, type Messa
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
-import type { RpcCallOptions, CallOwner } from "./call-options.ts";
+import type { RpcCallOptions } from "./call-options.ts";
 import type { ClientConnection } from "./client-connection.ts";
 import type { Expiring } from "./deadlines.ts";
 import { MessageQueue } from "./inbox.ts";
@@ -19,6 +19,20 @@ import { formatTimeout } from "./timeout.ts";
 
 /** Maximum number of attempts per call. */
 const ATTEMPTS_MAX = 4;
+
+/** A call's interface to its client. */
+export interface CallOwner {
+  readonly messageBytesMax: number;
+  /** Budget for requests that are waiting for a connection. */
+  readonly sendMemory: MemoryBudget;
+  /** Assigns the call to a connection, now or later. */
+  dispatch(call: AnyClientCall): void;
+  /** Notifies the client that the call has settled. */
+  onSettled(call: AnyClientCall): void;
+}
+
+/** A call of any method, for code that does not depend on message types. */
+export type AnyClientCall = ClientCall<any, any>;
 
 /**
  * A call in progress. Iterate over it to read a response stream, and use `send` to write a request

@@ -8,6 +8,7 @@ import type { Http2Error } from "../http2/errors.ts";
 import type { Http2Limits } from "../http2/limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Turn } from "../http2/turn-end-writes.ts";
+import { FrameRules } from "../http2/frame-rules.ts";
 import type { EndpointAddress } from "./address.ts";
 import { MemoryBudget } from "../http2/memory-budget.ts";
 
@@ -133,6 +134,7 @@ export class ClientConnection {
   #begin(keepaliveTimeMs: number): void {
     const { limits, turn } = this.#settings;
     const connection = new Http2Connection({
+      createFrameSink: (created) => new FrameRules(created),
       socket: this.#socket,
       isServer: false,
       limits,

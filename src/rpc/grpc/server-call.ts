@@ -6,6 +6,7 @@
  * trailers or by cancellation (a reset, its deadline or a lost connection). After that, anything
  * that its handler does is ignored.
  */
+import type { HeaderTemplate } from "../hpack/encoder.ts";
 import {
   SEND_BYTES_HIGH,
   bytesOf,
@@ -21,14 +22,13 @@ import { WRITABLE_BYTES } from "../http2/sender.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
 import type { MemoryBudget } from "../http2/memory-budget.ts";
 import { TICKET_ITEM_BYTES, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "./admission.ts";
-import type { Expiring } from "./deadlines.ts";
+import type { Expiring, Deadlines } from "./deadlines.ts";
 import { MessageQueue, type MessageListener } from "./inbox.ts";
 import { Later, type LaterListener } from "./later-response.ts";
 import { LongMessage, writeLongMessage } from "./long-message.ts";
 import type { DuplexStream, Registration } from "./handler.ts";
 import type { CallPeer } from "./peer.ts";
 import { requestHeadOf } from "./request-head.ts";
-import type { ServerSession } from "./server-session.ts";
 import { errorOfReset, RpcError, GrpcStatus, statusOfFailure } from "./status.ts";
 import { statusFields } from "./status-fields.ts";
 
@@ -36,12 +36,24 @@ import { statusFields } from "./status-fields.ts";
 const CONGESTED_BYTES: number = 1 << 20;
 const UNDECODABLE = Symbol("undecodable");
 
+/** A call's interface to the session of its connection. */
+export interface CallSession {
+  readonly head: HeaderTemplate;
+  readonly okTrailers: HeaderTemplate;
+  readonly messageBytesMax: number;
+  readonly deadlines: Deadlines;
+  readonly peer: CallPeer;
+  onHandlerStart(): void;
+  onHandlerEnd(): void;
+  onHandlerFailure(error: unknown, path: string): void;
+}
+
 /** A call of any kind. Handlers see it through the interface for their kind. */
 export class ServerCall implements StreamListener, MessageSink, Expiring, LaterListener, DuplexStream<unknown, unknown> {
   deadlineAtMs: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
   readonly #stream: Stream;
-  readonly #session: ServerSession;
+  readonly #session: CallSession;
   readonly #registration: Registration;
   readonly #block: HeaderBlock;
   readonly #reader: MessageReader;
@@ -82,7 +94,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   /** `heldBytes` were already taken from `memory`. The call gives them back at the end. */
   constructor(
     stream: Stream,
-    session: ServerSession,
+    session: CallSession,
     registration: Registration,
     block: HeaderBlock,
     {

@@ -14,7 +14,7 @@ import { MemoryBudget } from "../http2/memory-budget.ts";
 import { callPeerOf, type CallPeer } from "./peer.ts";
 import { requestHeadOf } from "./request-head.ts";
 import type { Registration } from "./handler.ts";
-import { ServerCall } from "./server-call.ts";
+import { ServerCall, type CallSession } from "./server-call.ts";
 import { encodeStatusMessage, GrpcStatus } from "./status.ts";
 
 const HEAD: readonly string[] = [":status", "200", "content-type", "application/grpc"];
@@ -49,7 +49,7 @@ export interface SessionOwner {
 }
 
 /** The state shared by the calls of one connection. */
-export class ServerSession {
+export class ServerSession implements CallSession {
   readonly head: HeaderTemplate = createHeaderTemplate(HEAD);
   readonly okTrailers: HeaderTemplate = createHeaderTemplate(OK_TRAILERS);
   readonly memory: MemoryBudget;

@@ -13,6 +13,7 @@ import { ConnectionClock } from "../http2/connection-clock.ts";
 import { resolveHttp2Limits, sweepIntervalMs, wholeNumber, type Http2Limits } from "../http2/limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { Turn } from "../http2/turn-end-writes.ts";
+import { FrameRules } from "../http2/frame-rules.ts";
 import type { AdmissionControl } from "./admission.ts";
 import { Deadlines } from "./deadlines.ts";
 import type { HttpRequestListener } from "./http-exchange.ts";
@@ -276,7 +277,14 @@ export class RpcServer {
         this.#tellIfEmpty();
       },
     };
-    const connection = new Http2Connection({ socket, isServer: true, limits: this.#limits, turn: this.#turn, events });
+    const connection = new Http2Connection({
+      createFrameSink: (created) => new FrameRules(created),
+      socket,
+      isServer: true,
+      limits: this.#limits,
+      turn: this.#turn,
+      events,
+    });
     session = new ServerSession(connection, this.#owner);
     this.#connections.set(connection, { clock: new ConnectionClock(connection, performance.now()), session });
     this.#connectionsBySocket.set(socket, connection);

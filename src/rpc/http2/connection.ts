@@ -12,8 +12,7 @@ import type { HeaderBlock } from "../hpack/header-field.ts";
 import { TokenBucket } from "./token-bucket.ts";
 import { ClosedStreams } from "./closed-streams.ts";
 import { Http2Error } from "./errors.ts";
-import { Http2FrameReader } from "./frame-reader.ts";
-import { FrameRules } from "./frame-rules.ts";
+import { Http2FrameReader, type FrameSink } from "./frame-reader.ts";
 import type { Http2Limits } from "./limits.ts";
 import {
   CLIENT_PREFACE,
@@ -27,7 +26,7 @@ import {
 import { ReceiveWindow } from "./receive-window.ts";
 import { Sender } from "./sender.ts";
 import { IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-events.ts";
-import { Stream, type StreamListener, type StreamReset } from "./stream.ts";
+import { Stream, type StreamListener, type StreamReset, type StreamConnection } from "./stream.ts";
 import type { Turn } from "./turn-end-writes.ts";
 import { StreamTable } from "./stream-table.ts";
 
@@ -41,7 +40,7 @@ export const LINGER_MS = 500;
  * Created once the socket is connected or, on a server, once the preface has been read. Sends its
  * SETTINGS immediately.
  */
-export class Http2Connection {
+export class Http2Connection implements StreamConnection {
   readonly socket: Socket;
   readonly isServer: boolean;
   readonly limits: Http2Limits;
@@ -87,6 +86,8 @@ export class Http2Connection {
     readonly limits: Http2Limits;
     readonly turn: Turn;
     readonly events: Http2ConnectionEvents;
+    /** Creates the receiver of the frames, which validates them and drives this connection. */
+    readonly createFrameSink: (connection: Http2Connection) => FrameSink;
   }) {
     const { socket, limits } = options;
     this.socket = socket;
@@ -104,7 +105,7 @@ export class Http2Connection {
         this.failStream(stream, Http2ErrorCode.ENHANCE_YOUR_CALM, "more data waits to be sent than the limit"),
     });
     this.receiveWindow = new ReceiveWindow(limits);
-    this.#reader = new Http2FrameReader(new FrameRules(this));
+    this.#reader = new Http2FrameReader(options.createFrameSink(this));
     socket.setNoDelay(true);
     socket.on("data", (chunk: Buffer) => this.receive(chunk));
     socket.on("drain", () => this.#onDrain());

@@ -3,11 +3,12 @@
  * record whether each side has ended. `Sender` implements outbound flow control, and `Connection`
  * inbound flow control.
  */
+import type { Socket } from "node:net";
 import type { HeaderTemplate } from "../hpack/encoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
-import type { Http2Connection } from "./connection.ts";
 import { FLAG_END_STREAM } from "./protocol.ts";
 import type { StreamSendQueue } from "./send-queue.ts";
+import type { Output } from "./output.ts";
 
 /**
  * Events that a stream reports to the layer above. They are delivered in frame order, and never
@@ -46,9 +47,32 @@ export interface StreamReset {
   readonly reason: string;
 }
 
+/** A stream's interface to the sending half of its connection. `Sender` documents the members. */
+export interface StreamSender {
+  readonly output: Output;
+  readonly queuedBytes: number;
+  headers(streamId: number, template: HeaderTemplate | undefined, fields: readonly string[] | undefined, end: boolean): void;
+  room(stream: Stream, length: number, flags: number, referenced: number): number;
+  enqueue(stream: Stream, bytes: Uint8Array): void;
+  endOfStream(streamId: number): void;
+}
+
+/** What a stream and its listener may do with their connection. `Http2Connection` documents the members. */
+export interface StreamConnection {
+  readonly socket: Socket;
+  readonly sender: StreamSender;
+  onLocalEnd(stream: Stream): void;
+  onConsumed(stream: Stream, bytes: number): void;
+  resetStream(stream: Stream, code: number): void;
+  failStream(stream: Stream, code: number, reason: string): void;
+  chargeReset(): void;
+  chargeInflation(compressedBytes: number, inflatedBytes: number): boolean;
+  destroy(code: number, by: "us" | "network", reason: string): void;
+}
+
 export class Stream {
   readonly id: number;
-  readonly connection: Http2Connection;
+  readonly connection: StreamConnection;
   listener: StreamListener;
   /** How many bytes the peer allows us to send. Can be negative after the peer changes its settings. */
   sendWindow: number;
@@ -80,7 +104,7 @@ export class Stream {
   stalledAtMs = 0;
 
   constructor(
-    connection: Http2Connection,
+    connection: StreamConnection,
     id: number,
     listener: StreamListener,
     windows: { readonly send: number; readonly receive: number },

@@ -2,8 +2,7 @@
  * The two histories of a simulation, which the checkers compare: the clients' calls and responses
  * with their virtual times, and every data change according to the members' own event logs.
  */
-import type { Txn } from "../../client/transaction.ts";
-import type { RangeValues, RangeWish, TxnAnswer } from "./txn-model.ts";
+import type { Txn, RangeOp } from "../../client/transaction.ts";
 
 /** A change to one key, as recorded by the members. */
 export interface DataEvent {
@@ -18,6 +17,31 @@ export interface DataEvent {
 export interface DataChange {
   readonly revision: number;
   readonly events: readonly DataEvent[];
+}
+
+/** The options of a range, a scan or a transaction's range. */
+export type RangeWish = Omit<RangeOp, "range" | "revision">;
+
+export interface RangeValues {
+  readonly values: readonly ReadValue[];
+  /** Undefined if the response has no count. */
+  readonly count: number | undefined;
+  readonly more: boolean;
+}
+
+/** The result of one operation, with the data's revision after the operation. */
+export type OpAnswer =
+  | { readonly kind: "get"; readonly value: ReadValue | undefined }
+  | { readonly kind: "put"; readonly revision: number; readonly before: ReadValue | undefined }
+  | { readonly kind: "increment"; readonly counter: number }
+  | { readonly kind: "delete"; readonly revision: number; readonly deleted: number; readonly before: readonly ReadValue[] }
+  | { readonly kind: "range"; readonly revision: number; readonly found: RangeValues }
+  | { readonly kind: "txn"; readonly answer: TxnAnswer };
+
+export interface TxnAnswer {
+  readonly succeeded: boolean;
+  readonly revision: number;
+  readonly results: readonly OpAnswer[];
 }
 
 export interface ReadValue {

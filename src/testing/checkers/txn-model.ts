@@ -5,34 +5,18 @@
  *
  * It does not model leases, so the simulations' comparisons and puts do not use them.
  */
-import type { Comparison, Match, Op, RangeOp, Txn } from "../../client/transaction.ts";
+import type { Comparison, Match, Op, Txn } from "../../client/transaction.ts";
 import type { KeyRange } from "../../client/kv.ts";
-import { CheckFailure, type DataEvent, type DataModel, type ReadValue } from "./history.ts";
-
-/** The options of a range, a scan or a transaction's range. */
-export type RangeWish = Omit<RangeOp, "range" | "revision">;
-
-export interface RangeValues {
-  readonly values: readonly ReadValue[];
-  /** Undefined if the response has no count. */
-  readonly count: number | undefined;
-  readonly more: boolean;
-}
-
-/** The result of one operation, with the data's revision after the operation. */
-export type OpAnswer =
-  | { readonly kind: "get"; readonly value: ReadValue | undefined }
-  | { readonly kind: "put"; readonly revision: number; readonly before: ReadValue | undefined }
-  | { readonly kind: "increment"; readonly counter: number }
-  | { readonly kind: "delete"; readonly revision: number; readonly deleted: number; readonly before: readonly ReadValue[] }
-  | { readonly kind: "range"; readonly revision: number; readonly found: RangeValues }
-  | { readonly kind: "txn"; readonly answer: TxnAnswer };
-
-export interface TxnAnswer {
-  readonly succeeded: boolean;
-  readonly revision: number;
-  readonly results: readonly OpAnswer[];
-}
+import {
+  CheckFailure,
+  type DataEvent,
+  type DataModel,
+  type ReadValue,
+  type RangeWish,
+  type RangeValues,
+  type OpAnswer,
+  type TxnAnswer,
+} from "./history.ts";
 
 export interface TxnOutcome {
   readonly answer: TxnAnswer;

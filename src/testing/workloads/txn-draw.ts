@@ -5,7 +5,7 @@
 import type { Op, Txn } from "../../client/transaction.ts";
 import { ACCOUNTS, TXN_PREFIX } from "./accounts.ts";
 import type { SimRandom } from "../simulated/sim-random.ts";
-import type { RangeWish } from "../checkers/txn-model.ts";
+import type { RangeWish } from "../checkers/history.ts";
 
 export const TXN_KEYS: string = `${TXN_PREFIX}key/`;
 /** The prefix of keys that transactions only delete, all at once. */

@@ -7,12 +7,19 @@
 import type { Consistency } from "../../node/context/boundary.ts";
 import type { RangeResult, KeyMeta, KeyValue } from "../../client/kv.ts";
 import type { Op, Txn, TxnResult } from "../../client/transaction.ts";
-import { CheckFailure, type Operation, type OperationBody, type ReadValue } from "../checkers/history.ts";
+import {
+  CheckFailure,
+  type Operation,
+  type OperationBody,
+  type ReadValue,
+  type OpAnswer,
+  type RangeWish,
+  type TxnAnswer,
+} from "../checkers/history.ts";
 import type { SimRandom } from "../simulated/sim-random.ts";
 import { ACCOUNTS, amountOf, balance, COUNTERS, sumOf, TXN_PREFIX } from "./accounts.ts";
 import { TXN_KEYS, OLD_KEYS, TxnDraw } from "./txn-draw.ts";
 import { readValue, type Workload, type WorkloadNode } from "./workload.ts";
-import type { OpAnswer, RangeWish, TxnAnswer } from "../checkers/txn-model.ts";
 
 export interface TxnPlan {
   readonly clientsPerNode: number;

@@ -9,8 +9,6 @@
 import { ByteWriter } from "../../bytes.ts";
 import { decodeKv, type UnpackedKv } from "../table/packed-kv.ts";
 
-export type { RangeReading } from "./range.ts";
-
 /** The result of a range. */
 export interface RangeAnswer {
   /**

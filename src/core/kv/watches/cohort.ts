@@ -19,7 +19,7 @@ import { IntervalIndex } from "../table/interval-index.ts";
 import type { KvMachine } from "../machine/machine.ts";
 import type { RecordRef } from "../table/table.ts";
 import { watchEventBytes, writeWatchEvent } from "./event.ts";
-import type { Watcher, WatchOutput } from "./watcher.ts";
+import type { Watcher, WatchOutput, RevisionPart } from "./watcher.ts";
 
 /** A revision with more events than this is sent in parts. */
 export const REVISION_PART_EVENTS = 8_192;
@@ -37,21 +37,6 @@ export interface PartBounds {
 }
 
 export const PART_BOUNDS: PartBounds = { events: REVISION_PART_EVENTS, bytes: 2 << 20, copiesBytes: 32 << 20, bytesMin: 4_096 };
-
-/**
- * A subset of the current revision's events: the one at `position` plus those in `before`. Cohort
- * members that match exactly these events share the part, so it is encoded once.
- */
-export interface RevisionPart {
-  readonly before: RevisionPart | undefined;
-  readonly position: number;
-  readonly count: number;
-  readonly packedBytes: number;
-  /** This part extended by one event, if some member matched it. */
-  longer: RevisionPart | undefined;
-  members: number;
-  packed: Uint8Array<ArrayBuffer> | undefined;
-}
 
 /** The hub's callbacks for its cohorts. */
 export interface CohortOutlet {

@@ -2,7 +2,6 @@
  * The state of one watcher: its request, its progress and its cohort. The logic is in the hub
  * (watches/hub.ts) and its cohorts (watches/cohort.ts).
  */
-import type { RevisionPart, WatchCohort } from "./cohort.ts";
 import type { Pin } from "../table/pins.ts";
 import type { RangeReading } from "../reads/range.ts";
 import type { KeyInterval } from "../../bytes.ts";
@@ -58,6 +57,27 @@ export interface WatchOutput {
   readonly more: boolean;
 }
 
+/**
+ * A subset of the current revision's events: the one at `position` plus those in `before`. Cohort
+ * members that match exactly these events share the part, so it is encoded once.
+ */
+export interface RevisionPart {
+  readonly before: RevisionPart | undefined;
+  readonly position: number;
+  readonly count: number;
+  readonly packedBytes: number;
+  /** This part extended by one event, if some member matched it. */
+  longer: RevisionPart | undefined;
+  members: number;
+  packed: Uint8Array<ArrayBuffer> | undefined;
+}
+
+/** A watcher's interface to the cohort that it belongs to. `WatchCohort` documents the members. */
+export interface CohortMembership {
+  readonly members: ReadonlySet<Watcher>;
+  leave(member: Watcher): void;
+}
+
 /** The state of one watcher. */
 export class Watcher {
   readonly request: WatchRequest;
@@ -76,7 +96,7 @@ export class Watcher {
   owedBytes = 0;
   /** When output was last sent to the watcher, on the clock of pump()'s caller. */
   toldAt: number = Number.NEGATIVE_INFINITY;
-  cohort: WatchCohort | undefined = undefined;
+  cohort: CohortMembership | undefined = undefined;
   /**
    * In a cohort, the history position before which the watcher needs no events, because it has
    * already received that part of the revision.

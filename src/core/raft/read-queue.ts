@@ -1,0 +1,46 @@
+/** The reads that are waiting for an index. The ReadIndex protocol that serves them is in read-index.ts. */
+import type { MemberId } from "./configuration.ts";
+
+/** Reads that arrived at the same time. */
+export interface ReadBatch {
+  readonly askedAt: number;
+  /** Local reads, by the caller's request IDs. */
+  readonly own: number[];
+  /** Reads forwarded by peers. */
+  readonly remote: { readonly from: MemberId; readonly requestId: number }[];
+}
+
+/** A heartbeat round that a quorum has not confirmed yet. */
+export interface Round {
+  readonly round: number;
+  readonly sentAt: number;
+  /** The commit index when the round was sent. */
+  readonly index: number;
+  readonly batches: readonly ReadBatch[];
+}
+
+interface Forward {
+  readonly askedAt: number;
+  readonly batches: readonly ReadBatch[];
+}
+
+/**
+ * Pending reads, in three FIFO stages: waiting for a leader, for a round to be confirmed, or for
+ * the leader's response.
+ */
+export class ReadQueue {
+  waiting: ReadBatch[] = [];
+  rounds: Round[] = [];
+  readonly forwards: Map<number, Forward> = new Map();
+  /** The number of reads in all stages, at most PENDING_READS_MAX. */
+  count = 0;
+  /**
+   * The ID of the next request to the leader. It starts at a random number so that a late reply to
+   * a request from before a restart cannot match a new one.
+   */
+  nextForwardId: number;
+
+  constructor(random: () => number) {
+    this.nextForwardId = random() * 2 ** 20;
+  }
+}
