@@ -16,6 +16,7 @@ import type { MemberId } from "../core/raft/configuration.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
 import type { MemberPlace } from "../host/address.ts";
+import { nextBackoff, withJitter } from "../host/backoff.ts";
 import { PeerConnection } from "./connection.ts";
 import type { FrameLane } from "./frame.ts";
 import { commonProtocol, decodeControl, type LinkPurpose } from "./hello.ts";
@@ -77,7 +78,7 @@ export class OutgoingLink {
   #connection: PeerConnection | undefined;
   #timer: Timer | undefined;
   /** Number of failures since the last connection that survived at least one beat. */
-  #failures = 0;
+  #backoffMs = 0;
   /** Index of the next dial among all targets. */
   #attempts = 0;
   /** The target of the last dial. */
@@ -194,7 +195,7 @@ export class OutgoingLink {
   beat(): void {
     const connection = this.#connection;
     if (this.#state !== "up" || connection === undefined) return;
-    this.#failures = 0;
+    this.#backoffMs = 0;
     const { limits } = this.#context;
     if (this.#purpose === "snapshot") {
       this.#beatsIdle = connection.queue.pendingBytes("snapshot") === 0 ? this.#beatsIdle + 1 : 0;
@@ -378,15 +379,14 @@ export class OutgoingLink {
       this.#lastFailure = problem;
       this.#events.onProblem(problem);
     }
-    this.#failures += 1;
-    const doubled = limits.backoffMinMs * 2 ** Math.min(20, this.#failures - 1);
+    this.#backoffMs = nextBackoff(this.#backoffMs, limits.backoffMinMs, limits.backoffMaxMs);
     const longestMs =
       this.#isGuess || (this.#refusal !== undefined && this.#wasCalled)
         ? limits.backoffMinMs
         : this.#refusal !== undefined
           ? limits.backoffRefusedMs
-          : Math.min(limits.backoffMaxMs, doubled);
-    this.#timer = clock.setTimer((longestMs * (1 + random.uint32() / 2 ** 32)) / 2, () => {
+          : this.#backoffMs;
+    this.#timer = clock.setTimer(withJitter(longestMs, random), () => {
       if (this.#purpose === "snapshot") this.#state = "idle";
       else this.#dial();
     });

@@ -12,6 +12,7 @@
 import { Resolver } from "node:dns";
 import { isIP } from "node:net";
 import type { Clock, Timer } from "../host/clock.ts";
+import { nextBackoff } from "../host/backoff.ts";
 
 /** Queries DNS, and calls back with the addresses or the reason why there are none. */
 export type AskNameServer = (name: string, answer: (addresses: readonly string[], problem: string | undefined) => void) => void;
@@ -49,7 +50,8 @@ interface Name {
   timer: Timer | undefined;
   users: number;
   /** Number of consecutive failed lookups. */
-  failures: number;
+  /** The backoff after the last of consecutive failures, or 0. */
+  backoffMs: number;
   /** When the last lookup started. */
   askedAt: number;
 }
@@ -91,7 +93,7 @@ export class PeerResolver {
     if (this.#closed || isIP(host) !== 0) return;
     let name = this.#names.get(host);
     if (name === undefined) {
-      name = { addresses: [], problem: "not looked up yet", timer: undefined, users: 0, failures: 0, askedAt: 0 };
+      name = { addresses: [], problem: "not looked up yet", timer: undefined, users: 0, backoffMs: 0, askedAt: 0 };
       this.#names.set(host, name);
       this.#lookUp(host, name);
     }
@@ -106,7 +108,7 @@ export class PeerResolver {
   refresh(host: string): void {
     const name = this.#names.get(host);
     // No timer means that a lookup is in flight.
-    if (name?.timer === undefined || (name.failures > 0 && this.#local(host) === undefined)) return;
+    if (name?.timer === undefined || (name.backoffMs > 0 && this.#local(host) === undefined)) return;
     name.timer.cancel();
     const inMs = Math.max(0, name.askedAt + this.#retryMs - this.#clock.now());
     name.timer = this.#clock.setTimer(inMs, () => this.#lookUp(host, name));
@@ -152,17 +154,16 @@ export class PeerResolver {
       if (this.#closed || this.#names.get(host) !== name) return;
       if (addresses.length === 0) {
         name.problem = problem ?? "it has no address";
-        name.failures += 1;
+        name.backoffMs = nextBackoff(name.backoffMs, this.#retryMs, this.#refreshMs);
       } else {
         const changed =
           name.addresses.length !== addresses.length || name.addresses.some((address, i) => address !== addresses[i]);
         name.addresses = addresses;
         name.problem = undefined;
-        name.failures = 0;
+        name.backoffMs = 0;
         if (changed) for (const run of this.#listeners) run(host);
       }
-      const retryMs = Math.min(this.#refreshMs, this.#retryMs * 2 ** Math.min(16, Math.max(0, name.failures - 1)));
-      name.timer = this.#clock.setTimer(name.failures === 0 ? this.#refreshMs : retryMs, () => this.#lookUp(host, name));
+      name.timer = this.#clock.setTimer(name.backoffMs === 0 ? this.#refreshMs : name.backoffMs, () => this.#lookUp(host, name));
     });
   }
 

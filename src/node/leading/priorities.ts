@@ -10,6 +10,7 @@
 import { MEMBERS_LEVEL } from "../../core/levels.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
+import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import { decodePriority, encodePriority } from "../frames/cluster-frames.ts";
@@ -93,7 +94,7 @@ export class Priorities implements TurnPart {
     // Reset the backoff after a long enough stable period.
     if (now >= this.#nextAt + PAUSE_MAX * electionTimeoutMs) this.#pause = PAUSE_MIN;
     this.#nextAt = now + this.#pause * electionTimeoutMs;
-    this.#pause = Math.min(PAUSE_MAX, 2 * this.#pause);
+    this.#pause = nextBackoff(this.#pause, PAUSE_MIN, PAUSE_MAX);
     const fields = { name: identity.name, to: first[0], priority: first[1].priority };
     post({ kind: "log", level: "info", message: "leadership moves to a member with a higher priority", fields });
   }

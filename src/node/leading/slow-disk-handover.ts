@@ -10,6 +10,7 @@
  * full, since no other leader could do more.
  */
 import type { Raft } from "../../core/raft/raft.ts";
+import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import type { RaftOutput } from "../consensus/raft-output.ts";
@@ -58,7 +59,7 @@ export class SlowDiskHandover implements TurnPart {
       return;
     }
     this.#nextAt = now + this.#pause * electionTimeoutMs;
-    this.#pause = Math.min(PAUSE_MAX, this.#pause * 2);
+    this.#pause = nextBackoff(this.#pause, PAUSE_MIN, PAUSE_MAX);
   }
 
   deadline(raft: Raft): number {

@@ -40,6 +40,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { asEngineError, type EngineError } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
 import { randomId, type Random } from "../../host/random.ts";
+import { nextBackoff } from "../../host/backoff.ts";
 import type { Identity, NodeContext, RestoredBackup } from "../context/node-context.ts";
 import {
   decodeFoundingAnswer,
@@ -281,7 +282,7 @@ export class Founding {
 
   #askLater(other: Other): void {
     other.timer = this.#options.clock.setTimer(other.pauseMs, () => this.#ask(other));
-    other.pauseMs = Math.min(PAUSE_MS_MAX, 2 * other.pauseMs);
+    other.pauseMs = nextBackoff(other.pauseMs, PAUSE_MS_MIN, PAUSE_MS_MAX);
   }
 
   #onAnswer(other: Other, answer: FoundingAnswer): void {

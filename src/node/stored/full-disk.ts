@@ -19,6 +19,7 @@ import type { Message } from "../../core/raft/message.ts";
 import { BATCH_HEADER_BYTES, BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
 import { ENTRY_HEADER_BYTES, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
+import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import type { OwnWrite } from "../context/internal-write.ts";
@@ -101,7 +102,7 @@ export class FullDisk implements TurnPart {
     }
     if (now < this.#freeAt) return;
     this.#freeAt = now + this.#freePauseMs;
-    this.#freePauseMs = Math.min(FREE_PAUSE_MS_MAX, 2 * this.#freePauseMs);
+    this.#freePauseMs = nextBackoff(this.#freePauseMs, RETRY_MS, FREE_PAUSE_MS_MAX);
     this.#freeingUntil = now + FREEING_MS_MAX;
     this.#options.snapshots.freeDisk();
   }

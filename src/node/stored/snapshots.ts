@@ -13,6 +13,7 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
+import { nextBackoff } from "../../host/backoff.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import { decodeSnapshotBegin } from "../frames/peer-frames.ts";
@@ -304,7 +305,7 @@ export class Snapshots implements TurnPart {
     this.#refused.delete(to);
     if (installed || this.#context.raft?.role !== "leader") return;
     const { electionTimeoutMs } = this.#context.options;
-    const pauseMs = Math.min(10 * electionTimeoutMs, before === undefined ? electionTimeoutMs : 2 * before.pauseMs);
+    const pauseMs = nextBackoff(before?.pauseMs ?? 0, electionTimeoutMs, 10 * electionTimeoutMs);
     this.#refused.set(to, { pauseMs, until: this.#context.environment.clock.now() + pauseMs });
   }
 

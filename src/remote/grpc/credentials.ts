@@ -1,6 +1,7 @@
 /** Holds and refreshes a client's auth token. */
 import { EngineError, messageOf } from "../../errors.ts";
 import type { Clock, Timer } from "../../host/clock.ts";
+import { nextBackoff } from "../../host/backoff.ts";
 import { isToken, TOKEN_FORM, type ConnectSettings } from "../options.ts";
 
 /** How often the token function is called if the token has no known expiry. */
@@ -60,7 +61,7 @@ export class Credentials {
       this.token = await logIn();
       this.#refused = undefined;
     } catch (error) {
-      const forMs = refused === undefined ? REFUSED_MS_MIN : Math.min(2 * refused.forMs, REFUSED_MS_MAX);
+      const forMs = nextBackoff(refused?.forMs ?? 0, REFUSED_MS_MIN, REFUSED_MS_MAX);
       if (EngineError.is(error, "UNAUTHENTICATED")) this.#refused = { error, at: this.#clock.now(), forMs };
       throw error;
     }

@@ -8,6 +8,7 @@ import type { EngineError } from "../../errors.ts";
 import type { Timer } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
+import { nextBackoff, withJitter } from "../../host/backoff.ts";
 import type { Addresses } from "./addresses.ts";
 import { LinkRace } from "./link-race.ts";
 import { noEndpoint, type Dial, type MemberLink } from "./link.ts";
@@ -138,9 +139,9 @@ export class LinkChoice {
     const { clock, random } = this.#options;
     if (this.#candidates().length === 0) return;
     const pauseMs = Math.min(this.#pauseMs, this.link?.status.ready === true ? LEADER_PAUSE_MS_MAX : PAUSE_MS_MAX);
-    this.#pauseMs = Math.max(PAUSE_MS_MIN, 2 * pauseMs);
+    this.#pauseMs = nextBackoff(pauseMs, PAUSE_MS_MIN, LEADER_PAUSE_MS_MAX);
     // Jitter keeps the clients of a failed member from all reconnecting at once.
-    this.#search = clock.setTimer(pauseMs * (0.5 + random.uint32() / 2 ** 33), () => this.#race());
+    this.#search = clock.setTimer(withJitter(pauseMs, random), () => this.#race());
   }
 
   #race(): void {

@@ -2,6 +2,8 @@
  * One endpoint of a client: its connection, and exponential backoff with jitter between connection
  * attempts.
  */
+import { nextBackoff, withJitter } from "../../host/backoff.ts";
+import { createNodeRandom } from "../../host/node-random.ts";
 import type { EndpointAddress } from "./address.ts";
 import { ClientConnection, type ConnectionSettings } from "./client-connection.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
@@ -12,6 +14,8 @@ const PAUSE_MS_MAX = 10_000;
 const PAUSE_FACTOR = 1.6;
 /** ±20% jitter, so that clients do not all reconnect at once. */
 const JITTER = 0.2;
+
+const random = createNodeRandom();
 
 /** The events that an endpoint reports to its client. */
 export interface EndpointEvents {
@@ -121,7 +125,7 @@ export class Endpoint {
   }
 
   #pause(): void {
-    this.#pauseMs = this.#pauseMs === 0 ? PAUSE_MS_MIN : Math.min(PAUSE_MS_MAX, this.#pauseMs * PAUSE_FACTOR);
-    this.retryAtMs = performance.now() + this.#pauseMs * (1 + JITTER * (Math.random() * 2 - 1));
+    this.#pauseMs = nextBackoff(this.#pauseMs, PAUSE_MS_MIN, PAUSE_MS_MAX, PAUSE_FACTOR);
+    this.retryAtMs = performance.now() + withJitter(this.#pauseMs, random, 1 - JITTER, 1 + JITTER);
   }
 }

@@ -12,6 +12,7 @@
  */
 import { EngineError } from "../../errors.ts";
 import type { Hello, Lane, PeerAddress, Transport, TransportEvents } from "../../transport/transport.ts";
+import { nextBackoff } from "../../host/backoff.ts";
 import type { SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
 import type { SimScheduler } from "./sim-scheduler.ts";
@@ -485,7 +486,7 @@ export class SimEndpoint implements Transport {
 
   #redial(link: SimLink): void {
     const delayMs = link.redialMs * this.#random.between(0.5, 1);
-    link.redialMs = Math.min(REDIAL_MAX_MS, link.redialMs * 2);
+    link.redialMs = nextBackoff(link.redialMs, REDIAL_MIN_MS, REDIAL_MAX_MS);
     this.#dialAfter(link, delayMs);
   }
 

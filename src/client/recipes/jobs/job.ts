@@ -4,6 +4,7 @@
  * again.
  */
 import { EngineError } from "../../../errors.ts";
+import { nextBackoff } from "../../../host/backoff.ts";
 import { checkOptions, checkSignal } from "../../checks.ts";
 import type { JobOptions, Singleton } from "../../job.ts";
 import type { CallOptions } from "../../kv.ts";
@@ -17,7 +18,7 @@ import { JobTurn } from "./job-turn.ts";
 
 export const JOB_OPTIONS: readonly string[] = [...HOLDING_OPTIONS, "onError", "signal"];
 export const RESTART_DELAY_MS = 1_000;
-/** Maximum backoff after failures. Holding the lock for this long resets the failure count. */
+/** Maximum backoff after failures. Holding the lock for this long resets the backoff. */
 const FAILURE_PAUSE_MS_MAX = 60_000;
 const KNOWN_CLOSE: ReadonlySet<string> = new Set(["signal", "timeoutMs"]);
 
@@ -37,7 +38,8 @@ export class Job implements Singleton {
   readonly #closing = new Ending();
   readonly #done: Promise<void>;
   #turn: JobTurn | undefined;
-  #failures = 0;
+  /** The backoff after the last of consecutive failures, or 0. */
+  #backoffMs = 0;
   /** Number of unsettled runs that exceeded heldMsMax, and the wakeup for close(). */
   #abandoned = 0;
   #onNoneAbandoned: (() => void) | undefined;
@@ -88,13 +90,15 @@ export class Job implements Singleton {
     while (!this.#closing.isOver()) {
       const outcome = await this.#queueForTurn();
       if (outcome === "stop") this.#stop();
-      this.#failures = outcome === "failed" ? this.#failures + 1 : 0;
-      if (this.#failures === 0) continue;
+      if (outcome !== "failed") {
+        this.#backoffMs = 0;
+        continue;
+      }
       // We already waited restartDelayMs while holding the lock. Wait out the rest of the backoff
       // without blocking other replicas.
       const delayMs = Math.max(1, this.#work.restartDelayMs);
-      const pauseMs = Math.min(FAILURE_PAUSE_MS_MAX, delayMs * 2 ** (this.#failures - 1));
-      await this.#closing.sleep(this.#scope.host.clock, Math.max(0, pauseMs - delayMs));
+      this.#backoffMs = nextBackoff(this.#backoffMs, delayMs, FAILURE_PAUSE_MS_MAX);
+      await this.#closing.sleep(this.#scope.host.clock, Math.max(0, this.#backoffMs - delayMs));
     }
     if (this.#abandoned > 0) await new Promise<void>((resolve) => (this.#onNoneAbandoned = resolve));
     this.#scope.forget(this);
@@ -122,7 +126,7 @@ export class Job implements Singleton {
       });
       this.#turn.ending.endWith(acquisition.ending);
       const outcome = await this.#work.takeTurn(this.#turn);
-      if (clock.now() - begunAt >= FAILURE_PAUSE_MS_MAX) this.#failures = 0;
+      if (clock.now() - begunAt >= FAILURE_PAUSE_MS_MAX) this.#backoffMs = 0;
       return outcome;
     } catch (error) {
       if (!this.#closing.isOver()) this.#report(error);
