@@ -8,6 +8,7 @@
  * Under memory pressure, first pages are dropped and read again.
  */
 import { EngineError } from "../errors.ts";
+import { ByteBudget } from "../host/byte-budget.ts";
 import { FewAtATime } from "./few-at-a-time.ts";
 
 /** A first page may use up to 1/SHARE of the free budget. */
@@ -20,35 +21,21 @@ const WHOLE_BYTES = 262_144;
 
 /** The response budget of one server thread. */
 export class AnswerRoom {
-  #leftBytes: number;
+  readonly budget: ByteBudget;
   readonly #alone = new FewAtATime(1);
 
   constructor(bytesMax: number) {
-    this.#leftBytes = bytesMax;
+    this.budget = new ByteBudget(bytesMax);
   }
 
   /**
    * Reserves up to `wantedBytes` for a first page and returns the amount, which must be released
-   * with give().
+   * from `budget`.
    */
   take(wantedBytes: number): number {
-    const bytes = Math.min(wantedBytes, Math.max(PAGE_BYTES_MIN, Math.floor(this.#leftBytes / SHARE)));
-    this.#leftBytes -= bytes;
+    const bytes = Math.min(wantedBytes, Math.max(PAGE_BYTES_MIN, Math.floor(this.budget.freeBytes / SHARE)));
+    this.budget.forceReserve(bytes);
     return bytes;
-  }
-
-  /**
-   * Returns whether a page of this size may stay in memory after being read. If so, its bytes are
-   * reserved until released with give().
-   */
-  keep(bytes: number): boolean {
-    if (bytes > this.#leftBytes / 2) return false;
-    this.#leftBytes -= bytes;
-    return true;
-  }
-
-  give(bytes: number): void {
-    this.#leftBytes += bytes;
   }
 
   /**
@@ -62,7 +49,7 @@ export class AnswerRoom {
     } catch (error) {
       if (!isTooLong(error)) throw error;
     } finally {
-      this.give(bytes);
+      this.budget.release(bytes);
     }
     return this.#alone.run(() => read(bytesMax));
   }

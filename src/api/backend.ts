@@ -206,12 +206,12 @@ export class Backend {
         return reply;
       },
       keep: (bytes) => {
-        const isKept = answers.keep(bytes);
+        const isKept = answers.budget.reserveFairly(bytes);
         if (isKept) keptBytes += bytes;
         return isKept;
       },
       release: () => {
-        answers.give(keptBytes);
+        answers.budget.release(keptBytes);
         keptBytes = 0;
         calls.tell({ kind: "cancel", call: pin });
       },
@@ -221,7 +221,7 @@ export class Backend {
       return await RangePages.open(request, source, bytesMax);
     } finally {
       // A single-page response is sent right away, and the sender accounts for its bytes.
-      answers.give(bytesMax);
+      answers.budget.release(bytesMax);
     }
   }
 

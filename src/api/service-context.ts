@@ -7,7 +7,7 @@ import type { CommandBatch } from "../core/kv/commands/command.ts";
 import type { ResultReader } from "../core/kv/results/result.ts";
 import type { EngineError } from "../errors.ts";
 import type { CallContext } from "../rpc/index.ts";
-import { AnswerRoom } from "./answer-room.ts";
+import { ByteBudget } from "../host/byte-budget.ts";
 import type { Backend } from "./backend.ts";
 import { etcdError, wireError } from "./etcd-errors.ts";
 import { ResponseHeads } from "./kv-responses.ts";
@@ -30,7 +30,7 @@ export class ServiceContext {
   readonly measured: FewAtATime = new FewAtATime(MEASURED_MAX);
 
   /** Memory budget for calls that wait for a lock or observe an election. */
-  readonly waiters: AnswerRoom;
+  readonly waiters: ByteBudget;
 
   /** Returns this member's advertised client URLs. */
   readonly clientUrls: () => readonly string[];
@@ -42,7 +42,7 @@ export class ServiceContext {
     this.backend = backend;
     this.watchProgressMs = watchProgressMs;
     this.clientUrls = clientUrls;
-    this.waiters = new AnswerRoom(backend.watchesBytesMax);
+    this.waiters = new ByteBudget(backend.watchesBytesMax);
     this.heads = new ResponseHeads(backend, () => backend.node.term);
   }
 

@@ -5,7 +5,7 @@
  * size.
  */
 import type { CallContext } from "../rpc/index.ts";
-import { AnswerRoom } from "./answer-room.ts";
+import { ByteBudget } from "../host/byte-budget.ts";
 import { etcdError } from "./etcd-errors.ts";
 
 /** Estimated memory per list element, including its required permission. */
@@ -16,12 +16,12 @@ const FREE_BYTES = 4_096;
 /** One per server thread. */
 export class WaitingRequests {
   /** Separate budgets, so that unauthenticated clients cannot exhaust that of users. */
-  readonly #ofUsers: AnswerRoom;
-  readonly #ofOthers: AnswerRoom;
+  readonly #ofUsers: ByteBudget;
+  readonly #ofOthers: ByteBudget;
 
   constructor(bytesMax: number) {
-    this.#ofUsers = new AnswerRoom(bytesMax);
-    this.#ofOthers = new AnswerRoom(bytesMax);
+    this.#ofUsers = new ByteBudget(bytesMax);
+    this.#ofOthers = new ByteBudget(bytesMax);
   }
 
   /**
@@ -32,8 +32,8 @@ export class WaitingRequests {
     const room = isOfUser ? this.#ofUsers : this.#ofOthers;
     const bytes = requestBytes + ELEMENT_BYTES * elementsOf(request);
     if (bytes <= FREE_BYTES) return () => {};
-    if (!room.keep(bytes)) throw etcdError("tooManyRequests");
-    return () => room.give(bytes);
+    if (!room.reserveFairly(bytes)) throw etcdError("tooManyRequests");
+    return () => room.release(bytes);
   }
 }
 

@@ -8,7 +8,7 @@ import { NEEDS_USER } from "../../core/kv/accounts/judge.ts";
 import { EngineError, invalidArgument, toWire } from "../../errors.ts";
 import type { CallId, FromNode, MembersState, NodeStatus } from "../../node/context/boundary.ts";
 import { bytesOfAnswer, isHeldCall, type AnsweredCall } from "../../node/context/call-table.ts";
-import type { AnswerRoom } from "../answer-room.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import type { MessageInit } from "../schema/messages.ts";
 import { checkedCall, checkedWatch, type RemoteRequest } from "./checked-requests.ts";
 import {
@@ -43,7 +43,7 @@ export interface ServedStreamOptions {
   /** The identity under which all requests on the stream are authorized. */
   readonly caller: Caller;
   /** Memory budget shared by the calls of all streams. */
-  readonly room: AnswerRoom;
+  readonly room: ByteBudget;
   readonly writes: WriteWindow;
   readonly messageBytesMax: number;
   /** Returns false to signal backpressure. onWritable() must then be called once the buffer has drained. */
@@ -83,7 +83,8 @@ export class ServedStream implements WatchOutlet {
   readonly #putOff = new Set<Relayed>();
   /** The writes that have not been passed to the node yet, in order. */
   readonly #waitingWrites = new Map<Relayed, WaitingWrite>();
-  #waitingBytes = 0;
+  /** Their bytes, which also count against the budget that all streams share. */
+  readonly #queued: ByteBudget;
   /** The wide writes in flight. Their window keeps large results from piling up in the connection. */
   readonly #wideWrites = new Set<Relayed>();
   readonly #wideWindow = new WideWindow(1);
@@ -99,6 +100,7 @@ export class ServedStream implements WatchOutlet {
   constructor(options: ServedStreamOptions) {
     this.#options = options;
     this.#engine = options.engine;
+    this.#queued = new ByteBudget(WAITING_BYTES_HIGH, options.writes.queued);
     this.#sender = new UserCalls(options.engine.context, options.engine.gate, options.caller);
     // Notify an idle client of an invalid token immediately, so that it reauthenticates before its
     // next call.
@@ -121,7 +123,7 @@ export class ServedStream implements WatchOutlet {
 
   /** Returns a promise while so many writes wait that no further request should be read. */
   whenReadable(): Promise<void> | undefined {
-    return this.#waitingBytes <= WAITING_BYTES_HIGH ? undefined : new Promise((resolve) => (this.#onReadable = resolve));
+    return this.#queued.freeBytes >= 0 ? undefined : new Promise((resolve) => (this.#onReadable = resolve));
   }
 
   #serve(request: RemoteRequest): void {
@@ -193,7 +195,7 @@ export class ServedStream implements WatchOutlet {
     // Calls with reserved capacity bypass the budget, which other clients' reads may have
     // exhausted.
     const bytes = reserveOf(call) === RESERVE.none ? CALL_BYTES + askedBytes : 0;
-    if (this.#calls.size >= RELAYED_MAX || !this.#options.room.keep(bytes)) {
+    if (this.#calls.size >= RELAYED_MAX || !this.#options.room.reserveFairly(bytes)) {
       const details = { limit: "remoteCalls", max: RELAYED_MAX, retryAfterMs: 50 };
       throw new EngineError("OVERLOADED", "too many calls of remote clients are under way on this member", details);
     }
@@ -210,11 +212,11 @@ export class ServedStream implements WatchOutlet {
       resultBytes: resultBytesOf(record),
       arrivedAt: this.#engine.context.clock.now(),
     });
-    this.#countWaiting(record.length);
+    this.#queued.forceReserve(record.length);
     this.#passWrites();
-    if (!this.#waitingWrites.has(relayed) || writes.waitingBytes <= writes.waitingBytesMax) return;
+    if (!this.#waitingWrites.has(relayed) || writes.queued.freeBytes >= 0) return;
     this.#cancel(relayed.call.call);
-    const details = { limit: "pendingBytes", max: writes.waitingBytesMax, retryAfterMs: 100 };
+    const details = { limit: "pendingBytes", max: writes.queued.bytesMax, retryAfterMs: 100 };
     throw new EngineError("OVERLOADED", `more than ${details.max} bytes of writes are waiting: nothing was changed`, details);
   }
 
@@ -237,13 +239,9 @@ export class ServedStream implements WatchOutlet {
 
   #unqueueWrite(relayed: Relayed): void {
     const waiting = this.#waitingWrites.get(relayed);
-    if (this.#waitingWrites.delete(relayed)) this.#countWaiting(-waiting!.bytes);
-  }
-
-  #countWaiting(bytes: number): void {
-    this.#waitingBytes += bytes;
-    this.#options.writes.waitingBytes += bytes;
-    if (this.#waitingBytes <= WAITING_BYTES_HIGH) this.#onReadable?.();
+    if (!this.#waitingWrites.delete(relayed)) return;
+    this.#queued.release(waiting!.bytes);
+    if (this.#queued.freeBytes >= 0) this.#onReadable?.();
   }
 
   async #ask(relayed: Relayed, timeoutMs: number = relayed.call.timeoutMs): Promise<void> {
@@ -335,7 +333,7 @@ export class ServedStream implements WatchOutlet {
 
   #forget(relayed: Relayed): void {
     this.#calls.delete(relayed.call.call);
-    this.#options.room.give(relayed.bytes);
+    this.#options.room.release(relayed.bytes);
     if (relayed.call.kind !== "write") return;
     this.#unqueueWrite(relayed);
     this.#options.writes.release(relayed.resultBytes);

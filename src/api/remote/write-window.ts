@@ -6,38 +6,37 @@ import { BATCH_PREFIX_BYTES } from "../../core/batch.ts";
 import { CommandReader, FLAG_PREV_KV, OP_TXN } from "../../core/kv/commands/command.ts";
 import { RESULT_BYTES_GRANTED } from "../../core/kv/limits.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 
 /** All streams of a server thread share one window, and get it in order of arrival. */
 export class WriteWindow {
-  readonly waitingBytesMax: number;
-  readonly #resultBytesMax: number;
+  /** The bytes of the writes that wait. The streams count them. */
+  readonly queued: ByteBudget;
+  readonly #results: ByteBudget;
   /** Each stream that waits has one function here. */
   readonly #waiting = new Set<() => void>();
-  #resultBytes = 0;
-  /** The bytes of the writes that wait. The streams count them. */
-  waitingBytes = 0;
 
   constructor(resultBytesMax: number, waitingBytesMax: number) {
-    this.#resultBytesMax = resultBytesMax;
-    this.waitingBytesMax = waitingBytesMax;
+    this.#results = new ByteBudget(resultBytesMax);
+    this.queued = new ByteBudget(waitingBytesMax);
   }
 
   /** Reserves the bytes, or returns false and calls `retry` later. A write that has the window to itself always fits. */
   reserve(bytes: number, retry: () => void): boolean {
     if (bytes === 0) return true;
     const [first = retry] = this.#waiting;
-    if (first !== retry || (this.#resultBytes > 0 && this.#resultBytes + bytes > this.#resultBytesMax)) {
+    if (first !== retry || (this.#results.bytes > 0 && bytes > this.#results.freeBytes)) {
       this.#waiting.add(retry);
       return false;
     }
     this.#waiting.delete(retry);
-    this.#resultBytes += bytes;
+    this.#results.forceReserve(bytes);
     return true;
   }
 
   /** Waiting streams are woken in a microtask, so that none is reentered. */
   release(bytes: number): void {
-    this.#resultBytes -= bytes;
+    this.#results.release(bytes);
     if (this.#waiting.size > 0) queueMicrotask(() => this.#wake());
   }
 
@@ -48,9 +47,9 @@ export class WriteWindow {
 
   #wake(): void {
     for (const retry of this.#waiting) {
-      const before = this.#resultBytes;
+      const before = this.#results.bytes;
       retry();
-      if (this.#resultBytes === before && this.#waiting.has(retry)) return;
+      if (this.#results.bytes === before && this.#waiting.has(retry)) return;
     }
   }
 }

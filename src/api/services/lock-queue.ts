@@ -38,11 +38,11 @@ export async function withRoom<T>(
   run: () => Promise<T>,
 ): Promise<T> {
   const bytes = NAME_COPIES * name.length + VALUE_COPIES * value.length;
-  if (!context.waiters.keep(bytes)) throw etcdError("tooManyRequests");
+  if (!context.waiters.reserveFairly(bytes)) throw etcdError("tooManyRequests");
   try {
     return await run();
   } finally {
-    context.waiters.give(bytes);
+    context.waiters.release(bytes);
   }
 }
 

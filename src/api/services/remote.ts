@@ -1,5 +1,5 @@
 /** The service behind connect(). Each stream is served by remote/served-stream.ts. */
-import { AnswerRoom } from "../answer-room.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import { etcdError, wireError } from "../etcd-errors.ts";
 import { FewAtATime } from "../few-at-a-time.ts";
 import type { ServiceHandlers } from "../handlers.ts";
@@ -13,7 +13,7 @@ const HISTORIES_MAX = 4;
 
 /** Returns the handlers. `messageBytesMax` is the server's maximum request size. */
 export function remoteService(context: ServiceContext, messageBytesMax: number): ServiceHandlers<"d_engine.remote.Remote"> {
-  const room = new AnswerRoom(Math.max(context.backend.watchesBytesMax, 4 * messageBytesMax));
+  const room = new ByteBudget(Math.max(context.backend.watchesBytesMax, 4 * messageBytesMax));
   const { answerBytesMax } = context.backend.internals.context.settings;
   const writes = new WriteWindow(2 * answerBytesMax, Math.max(2 * answerBytesMax, 4 * messageBytesMax));
   const histories = new FewAtATime(HISTORIES_MAX);

@@ -4,13 +4,14 @@
  * than the node. Reads wait for room. Committed writes cannot wait, because all later entries would
  * wait with them. So their results omit long values, and wide writes wait before they are proposed.
  */
+import { ByteBudget } from "../../host/byte-budget.ts";
 import { ownerOf } from "../context/call-ids.ts";
 import type { CallId } from "../context/boundary.ts";
 
 export class UnreadAnswers {
   /** Per-thread limit. The last response may overshoot. */
   readonly #bytesMax: number;
-  readonly #bytes = new Map<number, number>();
+  readonly #budgets = new Map<number, ByteBudget>();
 
   constructor(bytesMax: number) {
     this.#bytesMax = bytesMax;
@@ -21,7 +22,7 @@ export class UnreadAnswers {
    * consume earlier responses.
    */
   roomFor(call: CallId): number {
-    return this.#bytesMax - (this.#bytes.get(ownerOf(call)) ?? 0);
+    return this.#budgets.get(ownerOf(call))?.freeBytes ?? this.#bytesMax;
   }
 
   /**
@@ -34,14 +35,16 @@ export class UnreadAnswers {
 
   sent(call: CallId, bytes: number): void {
     const owner = ownerOf(call);
-    this.#bytes.set(owner, (this.#bytes.get(owner) ?? 0) + bytes);
+    let budget = this.#budgets.get(owner);
+    if (budget === undefined) this.#budgets.set(owner, (budget = new ByteBudget(this.#bytesMax)));
+    budget.forceReserve(bytes);
   }
 
   /** Records that the thread consumed this many bytes. Infinity means that it has exited. */
   taken(call: CallId, bytes: number): void {
     const owner = ownerOf(call);
-    const left = (this.#bytes.get(owner) ?? 0) - bytes;
-    if (left > 0) this.#bytes.set(owner, left);
-    else this.#bytes.delete(owner);
+    const budget = this.#budgets.get(owner);
+    if (budget !== undefined && bytes < budget.bytes) budget.release(bytes);
+    else this.#budgets.delete(owner);
   }
 }

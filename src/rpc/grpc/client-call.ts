@@ -11,7 +11,7 @@ import type { RpcCallOptions } from "./call-options.ts";
 import type { ClientConnection } from "./client-connection.ts";
 import type { Expiring } from "./deadlines.ts";
 import { MessageQueue } from "./inbox.ts";
-import type { MemoryBudget } from "../http2/memory-budget.ts";
+import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
 import { errorOfHead, responseHeadOf } from "./response-head.ts";
 import { errorOfReset, RpcError, GrpcStatus, statusOfHttp } from "./status.ts";
@@ -24,7 +24,7 @@ const ATTEMPTS_MAX = 4;
 export interface CallOwner {
   readonly messageBytesMax: number;
   /** Budget for requests that are waiting for a connection. */
-  readonly sendMemory: MemoryBudget;
+  readonly sendMemory: ByteBudget;
   /** Assigns the call to a connection, now or later. */
   dispatch(call: AnyClientCall): void;
   /** Notifies the client that the call has settled. */
@@ -63,7 +63,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
    */
   #earlyHeld = 0;
   /** The budget for unread messages, and how many bytes this call holds in it. */
-  #memory: MemoryBudget | undefined = undefined;
+  #memory: ByteBudget | undefined = undefined;
   #held = 0;
   #requestEnded = false;
   #attempts = 0;
@@ -89,7 +89,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
           // counted.
           if (this.#held === 0) return;
           this.#held -= messageBytes;
-          this.#memory!.give(messageBytes);
+          this.#memory!.release(messageBytes);
         },
         () => this.cancel(),
       );
@@ -261,7 +261,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
 
   /** Charges the budget for a message that is waiting to be read or for its call to end. */
   #hold(bytes: number): boolean {
-    if (this.#memory!.take(bytes)) {
+    if (this.#memory!.reserve(bytes)) {
       this.#held += bytes;
       return true;
     }
@@ -276,7 +276,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     this.#reader?.release();
     if (reset.unprocessed && !this.#headReceived && this.#hasOneRequest && this.#attempts < ATTEMPTS_MAX) {
       this.#stream = undefined;
-      this.#owner.sendMemory.takeAnyway(this.#earlyBytes);
+      this.#owner.sendMemory.forceReserve(this.#earlyBytes);
       this.#earlyHeld = this.#earlyBytes;
       this.#owner.dispatch(this);
       return;
@@ -307,7 +307,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
 
   #giveEarly(): void {
     if (this.#earlyHeld === 0) return;
-    this.#owner.sendMemory.give(this.#earlyHeld);
+    this.#owner.sendMemory.release(this.#earlyHeld);
     this.#earlyHeld = 0;
   }
 
@@ -321,7 +321,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     const bytes = bytesOf(encoded);
     if (end) this.#requestEnded = true;
     if (this.#stream === undefined) {
-      if (!this.#owner.sendMemory.take(bytes.length)) {
+      if (!this.#owner.sendMemory.reserve(bytes.length)) {
         this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many bytes wait for a connection", { mayHaveRun: false }));
         return;
       }
@@ -346,7 +346,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       stream.reset(Http2ErrorCode.CANCEL);
     }
     this.#reader?.release();
-    this.#memory?.give(this.#held);
+    this.#memory?.release(this.#held);
     this.#held = 0;
     this.#owner.onSettled(this);
     this.#inbox?.end(error);

@@ -10,7 +10,7 @@ import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Turn } from "../http2/turn-end-writes.ts";
 import { FrameRules } from "../http2/frame-rules.ts";
 import type { EndpointAddress } from "./address.ts";
-import { MemoryBudget } from "../http2/memory-budget.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 
 /** Maximum number of header templates per connection, more than a service has methods. */
 const TEMPLATES_MAX = 1024;
@@ -23,7 +23,7 @@ export interface ConnectionSettings {
   readonly tls: ConnectionOptions | undefined;
   readonly connectTimeoutMs: number;
   readonly keepsAlive: boolean;
-  readonly memory: MemoryBudget;
+  readonly memory: ByteBudget;
   readonly connectionMemoryBytesMax: number;
 }
 
@@ -41,7 +41,7 @@ export interface ClientConnectionEvents {
 
 /** A client connection, from dialing to close. */
 export class ClientConnection {
-  readonly memory: MemoryBudget;
+  readonly memory: ByteBudget;
   readonly #address: EndpointAddress;
   readonly #settings: ConnectionSettings;
   readonly #events: ClientConnectionEvents;
@@ -61,7 +61,7 @@ export class ClientConnection {
     this.#address = address;
     this.#settings = settings;
     this.#events = events;
-    this.memory = new MemoryBudget(settings.connectionMemoryBytesMax, settings.memory);
+    this.memory = new ByteBudget(settings.connectionMemoryBytesMax, settings.memory);
     this.#socket = openSocket(address, settings);
     const onFailure = (error: Error): void => this.#onEnd(error);
     const onClose = (): void => this.#onEnd(new Error("the connection was closed"));

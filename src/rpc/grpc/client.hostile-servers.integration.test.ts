@@ -5,7 +5,7 @@
 import assert from "node:assert/strict";
 import { createServer } from "node:net";
 import { test } from "node:test";
-import { MemoryBudget } from "../http2/memory-budget.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import { HTTP2_LIMITS } from "../http2/limits.ts";
 import { Http2ErrorCode, FrameType, Http2Setting, STREAM_ID_MAX } from "../http2/protocol.ts";
 import { IGNORING_LISTENER } from "../http2/connection-events.ts";
@@ -249,7 +249,7 @@ test("a connection that runs out of stream IDs is replaced, and closes after its
       tls: undefined,
       keepsAlive: true,
       connectTimeoutMs: 5000,
-      memory: new MemoryBudget(1_000_000),
+      memory: new ByteBudget(1_000_000),
       connectionMemoryBytesMax: 1_000_000,
     },
     {

@@ -12,7 +12,7 @@ import { ClientCall, type AnyClientCall, type CallOwner } from "./client-call.ts
 import type { ClientConnection, ConnectionSettings } from "./client-connection.ts";
 import { Deadlines } from "./deadlines.ts";
 import { Endpoint } from "./endpoint.ts";
-import { MemoryBudget } from "../http2/memory-budget.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 
@@ -63,7 +63,7 @@ export interface RpcClientOptions {
  */
 export class RpcClient implements CallOwner {
   readonly messageBytesMax: number;
-  readonly sendMemory: MemoryBudget;
+  readonly sendMemory: ByteBudget;
   readonly #endpoints: readonly Endpoint[];
   readonly #limits: Http2Limits;
   readonly #deadlines: Deadlines;
@@ -93,7 +93,7 @@ export class RpcClient implements CallOwner {
       tls: options.tls,
       keepsAlive,
       connectTimeoutMs: wholeNumber("connectTimeoutMs", options.connectTimeoutMs, 10_000, 1, TIMER_MS_MAX),
-      memory: new MemoryBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, 268_435_456)),
+      memory: new ByteBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, 268_435_456)),
       connectionMemoryBytesMax: wholeNumber("connectionMemoryBytesMax", options.connectionMemoryBytesMax, 67_108_864),
     };
     const addresses = options.endpoints.map((text) => parseEndpoint(text, options.tls !== undefined));

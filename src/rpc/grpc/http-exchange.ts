@@ -8,7 +8,7 @@ import { type HeaderBlock, HeaderName, headerNameOf, isHeaderNameValid, isHeader
 import { messageHeadOf } from "../http2/message-head.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
-import type { MemoryBudget } from "../http2/memory-budget.ts";
+import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { Ticket } from "./admission.ts";
 import { callPeerOf, type CallPeer } from "./peer.ts";
 
@@ -48,7 +48,7 @@ export class HttpExchange implements StreamListener {
   readonly #stream: Stream;
   readonly #block: HeaderBlock;
   readonly #bodyBytesMax: number;
-  readonly #memory: MemoryBudget;
+  readonly #memory: ByteBudget;
   readonly #onRequest: HttpRequestListener;
   readonly #onFailure: (error: unknown, path: string) => void;
   /** A growable buffer that holds the body at its start. */
@@ -68,7 +68,7 @@ export class HttpExchange implements StreamListener {
     block: HeaderBlock,
     options: {
       readonly bodyBytesMax: number;
-      readonly memory: MemoryBudget;
+      readonly memory: ByteBudget;
       readonly ticket?: Ticket | undefined;
       /** Bytes already reserved from the budget, which the exchange releases when it ends. */
       readonly heldBytes: number;
@@ -203,7 +203,7 @@ export class HttpExchange implements StreamListener {
     const held = this.#body;
     if (needed > held.length) {
       const size = Math.min(this.#bodyBytesMax, Math.max(needed, held.length * 2, BODY_BYTES_MIN));
-      if (!this.#memory.take(size - held.length)) return false;
+      if (!this.#memory.reserve(size - held.length)) return false;
       this.#heldBytes += size - held.length;
       this.#body = Buffer.allocUnsafeSlow(size);
       held.copy(this.#body, 0, 0, this.#bodyBytes);
@@ -236,7 +236,7 @@ export class HttpExchange implements StreamListener {
 
   #finish(): void {
     this.#isOver = true;
-    this.#memory.give(this.#heldBytes);
+    this.#memory.release(this.#heldBytes);
     this.#heldBytes = 0;
   }
 }

@@ -10,7 +10,7 @@ import type { Stream } from "../http2/stream.ts";
 import { COPIED_BYTES_MAX } from "../http2/output.ts";
 import { FRAME_BYTES_DEFAULT } from "../http2/protocol.ts";
 import { decompress } from "./compression.ts";
-import type { MemoryBudget } from "../http2/memory-budget.ts";
+import type { ByteBudget } from "../../host/byte-budget.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 
 /** High-water mark of a stream's send queue, above which `send` signals backpressure. */
@@ -52,7 +52,7 @@ export class MessageReader {
   messagesDone = 0;
   readonly #sink: MessageSink;
   readonly #messageBytesMax: number;
-  readonly #budget: MemoryBudget;
+  readonly #budget: ByteBudget;
   readonly #charge: InflationCharge | undefined;
   /** The part of the prefix received so far, with the flag and the length parsed separately. */
   #prefixBytes = 0;
@@ -63,7 +63,7 @@ export class MessageReader {
   #collectedBytes = 0;
 
   /** `charge` is given if the peer declared gzip. Without it, a compressed message is an error. */
-  constructor(sink: MessageSink, messageBytesMax: number, budget: MemoryBudget, charge: InflationCharge | undefined) {
+  constructor(sink: MessageSink, messageBytesMax: number, budget: ByteBudget, charge: InflationCharge | undefined) {
     this.#sink = sink;
     this.#messageBytesMax = messageBytesMax;
     this.#budget = budget;
@@ -109,7 +109,7 @@ export class MessageReader {
       start += count;
       if (this.#collectedBytes === length) {
         const whole = this.#collected!.subarray(0, length);
-        this.#budget.give(this.#collected!.length);
+        this.#budget.release(this.#collected!.length);
         this.#collected = undefined;
         this.#collectedBytes = 0;
         this.#prefixBytes = 0;
@@ -123,7 +123,7 @@ export class MessageReader {
   /** Drops the partially reassembled message. */
   release(): void {
     if (this.#collected === undefined) return;
-    this.#budget.give(this.#collected.length);
+    this.#budget.release(this.#collected.length);
     this.#collected = undefined;
   }
 
@@ -141,7 +141,7 @@ export class MessageReader {
     if (held === undefined || held.length < needed) {
       const heldBytes = held === undefined ? 0 : held.length;
       const size = Math.min(this.#prefixLength, Math.max(needed, heldBytes * 2, COLLECTED_BYTES_MIN));
-      if (!this.#budget.take(size - heldBytes)) {
+      if (!this.#budget.reserve(size - heldBytes)) {
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many incomplete messages at the same time");
       }
       const grown = new Uint8Array(new ArrayBuffer(size));

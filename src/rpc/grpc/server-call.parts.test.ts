@@ -6,7 +6,7 @@ import fc from "fast-check";
 import { grpcMessage } from "../test/raw-peer.ts";
 import { Deadlines, type Expiring } from "./deadlines.ts";
 import { MessageQueue } from "./inbox.ts";
-import { MemoryBudget } from "../http2/memory-budget.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import { MessageReader } from "./message-framing.ts";
 import type { RpcError } from "./status.ts";
 
@@ -64,7 +64,7 @@ interface Read {
 
 function read(
   chunks: readonly Buffer[],
-  options: { readonly isCompressed?: boolean; readonly bytesMax?: number; readonly budget?: MemoryBudget } = {},
+  options: { readonly isCompressed?: boolean; readonly bytesMax?: number; readonly budget?: ByteBudget } = {},
 ): Read {
   const messages: string[] = [];
   let frameBytes = 0;
@@ -76,7 +76,7 @@ function read(
     },
   };
   const charge = options.isCompressed === true ? { chargeInflation: () => true } : undefined;
-  const reader = new MessageReader(sink, options.bytesMax ?? 100_000, options.budget ?? new MemoryBudget(1_000_000), charge);
+  const reader = new MessageReader(sink, options.bytesMax ?? 100_000, options.budget ?? new ByteBudget(1_000_000), charge);
   let problem: RpcError | undefined;
   for (const chunk of chunks) {
     // The chunk is surrounded by other bytes, as in a socket buffer, and is zeroed after the call.
@@ -102,7 +102,7 @@ test("messages are reassembled however they are split into frames, and the reass
           chunks.push(bytes.subarray(at, at + length));
           at += length;
         }
-        const budget = new MemoryBudget(1_000_000);
+        const budget = new ByteBudget(1_000_000);
         const result = read(chunks, { isCompressed: true, budget });
         assert.equal(result.problem, undefined);
         assert.deepEqual(
@@ -127,7 +127,7 @@ for (const [name, chunk, code, options] of [
     "more than the budget",
     Buffer.concat([Buffer.from([0, 0, 0, 40, 0]), Buffer.alloc(5000)]),
     8,
-    { budget: new MemoryBudget(4500) },
+    { budget: new ByteBudget(4500) },
   ],
 ] as const) {
   test(`a reader rejects ${name}`, () => {
@@ -216,17 +216,4 @@ test("an inbox listener receives the queued messages, then new ones, then the en
   inbox.end(undefined);
   assert.deepEqual(seen, [1, 2, undefined]);
   assert.equal(granted, 10);
-});
-
-test("a budget never exceeds its own limit or its parent's", () => {
-  const parent = new MemoryBudget(100);
-  const one = new MemoryBudget(80, parent);
-  const other = new MemoryBudget(80, parent);
-  assert.equal(one.take(80), true);
-  assert.equal(one.take(1), false);
-  assert.equal(other.take(30), false);
-  assert.equal(other.bytes, 0);
-  one.give(50);
-  assert.equal(other.take(30), true);
-  assert.equal(parent.bytes, 60);
 });

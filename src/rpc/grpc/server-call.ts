@@ -20,7 +20,7 @@ import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { WRITABLE_BYTES } from "../http2/sender.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
-import type { MemoryBudget } from "../http2/memory-budget.ts";
+import type { ByteBudget } from "../../host/byte-budget.ts";
 import { TICKET_ITEM_BYTES, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "./admission.ts";
 import type { Expiring, Deadlines } from "./deadlines.ts";
 import { MessageQueue, type MessageListener } from "./inbox.ts";
@@ -57,7 +57,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   readonly #registration: Registration;
   readonly #block: HeaderBlock;
   readonly #reader: MessageReader;
-  readonly #memory: MemoryBudget;
+  readonly #memory: ByteBudget;
   /** Set if the call is unauthenticated. */
   readonly #ticket: Ticket | undefined;
   #headSent = false;
@@ -101,7 +101,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
       memory,
       heldBytes,
       ticket,
-    }: { readonly memory: MemoryBudget; readonly heldBytes: number; readonly ticket: Ticket | undefined },
+    }: { readonly memory: ByteBudget; readonly heldBytes: number; readonly ticket: Ticket | undefined },
   ) {
     this.#memory = memory;
     this.#ticket = ticket;
@@ -123,7 +123,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     if (this.#registration.method.kind === "bidi") {
       this.#inbox = new MessageQueue(
         (windowBytes, messageBytes) => {
-          this.#memory.give(messageBytes);
+          this.#memory.release(messageBytes);
           this.#stream.consumed(windowBytes);
         },
         () => {},
@@ -214,9 +214,9 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   /** Charges the budget for a message that is waiting for its handler or for the end of its request. */
   #hold(bytes: number): boolean {
-    if (this.#memory.take(bytes)) return true;
+    if (this.#memory.reserve(bytes)) return true;
     // Ending the call releases these bytes too, so reserve them now, briefly exceeding the limit.
-    this.#memory.takeAnyway(bytes);
+    this.#memory.forceReserve(bytes);
     this.#reject(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many messages wait at the same time"));
     return false;
   }
@@ -233,7 +233,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #releaseRequest(): void {
     this.#request = undefined;
     if (this.#heldRequestBytes === 0) return;
-    this.#memory.give(this.#heldRequestBytes);
+    this.#memory.release(this.#heldRequestBytes);
     this.#heldRequestBytes = 0;
   }
 
@@ -350,7 +350,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   #releaseCall(): void {
-    this.#memory.give(this.#heldBytes);
+    this.#memory.release(this.#heldBytes);
     this.#heldBytes = 0;
   }
 

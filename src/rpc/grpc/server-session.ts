@@ -10,7 +10,7 @@ import { Http2ErrorCode } from "../http2/protocol.ts";
 import { PendingRequest, TICKET_REQUEST_BYTES, type AdmissionControl, type RequestHeaders, type Ticket } from "./admission.ts";
 import type { Deadlines } from "./deadlines.ts";
 import { HttpExchange, httpHeaderOf, type HttpRequestListener } from "./http-exchange.ts";
-import { MemoryBudget } from "../http2/memory-budget.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import { callPeerOf, type CallPeer } from "./peer.ts";
 import { requestHeadOf } from "./request-head.ts";
 import type { Registration } from "./handler.ts";
@@ -38,7 +38,7 @@ export interface SessionOwner {
   readonly messageBytesMax: number;
   readonly bodyBytesMax: number;
   readonly connectionMemoryBytesMax: number;
-  readonly memory: MemoryBudget;
+  readonly memory: ByteBudget;
   readonly callsMax: number;
   readonly requestTimeoutMs: number;
   readonly onHttpRequest: HttpRequestListener | undefined;
@@ -52,7 +52,7 @@ export interface SessionOwner {
 export class ServerSession implements CallSession {
   readonly head: HeaderTemplate = createHeaderTemplate(HEAD);
   readonly okTrailers: HeaderTemplate = createHeaderTemplate(OK_TRAILERS);
-  readonly memory: MemoryBudget;
+  readonly memory: ByteBudget;
   readonly messageBytesMax: number;
   readonly deadlines: Deadlines;
   readonly peer: CallPeer;
@@ -72,7 +72,7 @@ export class ServerSession implements CallSession {
     this.peer = callPeerOf(connection.socket);
     this.messageBytesMax = owner.messageBytesMax;
     this.deadlines = owner.deadlines;
-    this.memory = new MemoryBudget(owner.connectionMemoryBytesMax, owner.memory);
+    this.memory = new ByteBudget(owner.connectionMemoryBytesMax, owner.memory);
     // Streams that the client has reset no longer count as open, but their handlers may still be
     // running.
     this.#handlersMax = connection.limits.concurrentStreamsMax * 2;
@@ -138,7 +138,7 @@ export class ServerSession implements CallSession {
   #open(stream: Stream, block: HeaderBlock, end: boolean, limited: Limited | undefined): StreamListener {
     if (limited === undefined) this.isTrusted = true;
     // The ticket accounts for an unauthenticated request.
-    const memory = limited === undefined ? this.memory : new MemoryBudget(Number.POSITIVE_INFINITY);
+    const memory = limited === undefined ? this.memory : new ByteBudget(Number.POSITIVE_INFINITY);
     const head = requestHeadOf(block);
     if (!head.isGrpc || head.method !== "POST") return this.#onOtherRequest(stream, block, end, { memory, limited });
     const owner = this.#owner;
@@ -170,7 +170,7 @@ export class ServerSession implements CallSession {
     if (timeoutMs !== undefined && Number.isNaN(timeoutMs))
       return this.#refuse(stream, GrpcStatus.INTERNAL, "a malformed grpc-timeout");
     const heldBytes = OPEN_CALL_BYTES + block.listBytes;
-    if (!memory.take(heldBytes))
+    if (!memory.reserve(heldBytes))
       return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "the open calls take too much memory");
     const call = new ServerCall(stream, this, registration, block, { memory, heldBytes, ticket: limited?.ticket });
     if (timeoutMs !== undefined) {
@@ -193,7 +193,7 @@ export class ServerSession implements CallSession {
     stream: Stream,
     block: HeaderBlock,
     end: boolean,
-    { memory, limited }: { readonly memory: MemoryBudget; readonly limited: Limited | undefined },
+    { memory, limited }: { readonly memory: ByteBudget; readonly limited: Limited | undefined },
   ): StreamListener {
     const { onHttpRequest } = this.#owner;
     const bodyBytesMax = limited?.ticket.bytesMax ?? this.#owner.bodyBytesMax;
@@ -203,7 +203,7 @@ export class ServerSession implements CallSession {
       return IGNORING_LISTENER;
     }
     const heldBytes = OPEN_CALL_BYTES + block.listBytes;
-    if (!memory.take(heldBytes)) {
+    if (!memory.reserve(heldBytes)) {
       stream.sendHeaders(createHeaderTemplate(BUSY_HEAD), undefined, true);
       return IGNORING_LISTENER;
     }

@@ -17,7 +17,7 @@ import { FrameRules } from "../http2/frame-rules.ts";
 import type { AdmissionControl } from "./admission.ts";
 import { Deadlines } from "./deadlines.ts";
 import type { HttpRequestListener } from "./http-exchange.ts";
-import { MemoryBudget } from "../http2/memory-budget.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method, MethodKind } from "./method.ts";
 import { callPeerOf } from "./peer.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";
@@ -100,7 +100,7 @@ export class RpcServer {
       messageBytesMax: wholeNumber("messageBytesMax", options.messageBytesMax, 4_194_304, 0, MESSAGE_BYTES_MAX),
       bodyBytesMax: wholeNumber("bodyBytesMax", options.bodyBytesMax, options.messageBytesMax ?? 4_194_304),
       connectionMemoryBytesMax: wholeNumber("connectionMemoryBytesMax", options.connectionMemoryBytesMax, 33_554_432),
-      memory: new MemoryBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, 268_435_456)),
+      memory: new ByteBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, 268_435_456)),
       callsMax: wholeNumber("callsMax", options.callsMax, 100_000),
       requestTimeoutMs: wholeNumber("requestTimeoutMs", options.requestTimeoutMs, 60_000),
       onHttpRequest: options.onHttpRequest,

@@ -10,7 +10,7 @@ import type { Socket } from "node:net";
 import { encodedBytesMax, HpackEncoder, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { TokenBucket } from "./token-bucket.ts";
 import type { Http2Limits } from "./limits.ts";
-import type { MemoryBudget } from "./memory-budget.ts";
+import type { ByteBudget } from "../../host/byte-budget.ts";
 import { COPIED_BYTES_MAX, Output } from "./output.ts";
 import {
   FLAG_ACK,
@@ -54,7 +54,7 @@ export class Sender {
   readonly #limits: Http2Limits;
   readonly #events: SenderEvents;
   readonly #controlBudget: TokenBucket;
-  readonly #memory: MemoryBudget;
+  readonly #memory: ByteBudget;
   #first: Stream | undefined = undefined;
   #last: Stream | undefined = undefined;
 
@@ -190,7 +190,7 @@ export class Sender {
   enqueue(stream: Stream, bytes: Uint8Array): void {
     if (bytes.length === 0) return;
     // A single write may exceed the limit, so that a very large message can always be sent.
-    if (this.queuedBytes > this.#limits.sendQueueBytesMax || !this.#memory.take(bytes.length)) {
+    if (this.queuedBytes > this.#limits.sendQueueBytesMax || !this.#memory.reserve(bytes.length)) {
       this.#events.onQueueFull(stream);
       return;
     }
@@ -295,7 +295,7 @@ export class Sender {
 
   #release(bytes: number): void {
     this.queuedBytes -= bytes;
-    this.#memory.give(bytes);
+    this.#memory.release(bytes);
   }
 
   #schedule(stream: Stream): void {

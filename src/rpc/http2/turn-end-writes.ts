@@ -3,7 +3,7 @@
  * writes once, so everything that the iteration's calls produced costs one system call per
  * connection.
  */
-import { MemoryBudget } from "./memory-budget.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import { ChunkPool } from "./output.ts";
 
 /** An object that is flushed at the end of an event-loop iteration. */
@@ -15,13 +15,13 @@ export interface Flushable {
 export class Turn {
   readonly pool: ChunkPool = new ChunkPool();
   /** Memory budget for data queued in the streams of all connections. */
-  readonly sendMemory: MemoryBudget;
+  readonly sendMemory: ByteBudget;
   #waiting: Flushable[] = [];
   #spare: Flushable[] = [];
   readonly #run: () => void = () => this.#flushAll();
 
   constructor(sendMemoryBytesMax: number) {
-    this.sendMemory = new MemoryBudget(sendMemoryBytesMax);
+    this.sendMemory = new ByteBudget(sendMemoryBytesMax);
   }
 
   /** Schedules a flush. The caller must not add the connection again before it is flushed. */

@@ -3,6 +3,7 @@
  * limit, and a client may never send the last byte. The first bytes of each body have a separate
  * budget, so an attacker who sends large bodies slowly cannot starve small ones.
  */
+import { ByteBudget } from "../../host/byte-budget.ts";
 
 /** Size of a body's prefix, which is budgeted separately. */
 const BEGINNING_BYTES = 16_384;
@@ -11,10 +12,9 @@ const BEGINNING_BYTES = 16_384;
 export class BodyBudget {
   /** Maximum size of one body. */
   readonly bodyBytesMax: number;
-  readonly #bytesMax: number;
-  /** Total bytes in all prefixes, and in the remainders of all bodies. */
-  #beginnings = 0;
-  #rest = 0;
+  /** The budgets for all prefixes, and for the remainders of all bodies. */
+  readonly #beginnings: ByteBudget;
+  readonly #rest: ByteBudget;
 
   /**
    * `bytesMax` applies separately to all prefixes and to all remainders. It is raised to at least
@@ -22,7 +22,8 @@ export class BodyBudget {
    */
   constructor(bodyBytesMax: number, bytesMax: number) {
     this.bodyBytesMax = bodyBytesMax;
-    this.#bytesMax = Math.max(bytesMax, bodyBytesMax);
+    this.#beginnings = new ByteBudget(Math.max(bytesMax, bodyBytesMax));
+    this.#rest = new ByteBudget(this.#beginnings.bytesMax);
   }
 
   /**
@@ -30,18 +31,15 @@ export class BodyBudget {
    * nothing, if the budget is exhausted.
    */
   grow(before: number, after: number): boolean {
-    const beginnings = this.#beginnings + beginningOf(after) - beginningOf(before);
-    const rest = this.#rest + restOf(after) - restOf(before);
-    if (beginnings > this.#bytesMax || rest > this.#bytesMax) return false;
-    this.#beginnings = beginnings;
-    this.#rest = rest;
-    return true;
+    const prefixBytes = beginningOf(after) - beginningOf(before);
+    if (prefixBytes > this.#beginnings.freeBytes) return false;
+    return this.#rest.reserve(restOf(after) - restOf(before)) && this.#beginnings.reserve(prefixBytes);
   }
 
   /** Releases the reservation for a body of this size. */
   giveBack(bytes: number): void {
-    this.#beginnings -= beginningOf(bytes);
-    this.#rest -= restOf(bytes);
+    this.#beginnings.release(beginningOf(bytes));
+    this.#rest.release(restOf(bytes));
   }
 }
 

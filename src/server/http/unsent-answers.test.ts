@@ -12,12 +12,12 @@ test("when too many bytes are unsent, the connection with the most is closed and
   late.add(30);
   assert.deepEqual(cut, []);
   late.add(1);
-  assert.deepEqual([cut, all.bytes], [["large"], 41]);
+  assert.deepEqual([cut, all.budget.bytes], [["large"], 41]);
   // The bytes were already released when the connection was closed, and must not be released twice.
   large.taken(60);
   small.taken();
   late.taken(31);
-  assert.equal(all.bytes, 0);
+  assert.equal(all.budget.bytes, 0);
   late.add(101);
-  assert.deepEqual([cut, all.bytes], [["large", "late"], 0]);
+  assert.deepEqual([cut, all.budget.bytes], [["large", "late"], 0]);
 });

@@ -3,6 +3,7 @@
  * and ws buffer without limit. When the total exceeds the budget, the connection with the largest
  * backlog is closed.
  */
+import { ByteBudget } from "../../host/byte-budget.ts";
 
 /** The backlog of one connection or response. */
 export class UnsentAnswer {
@@ -29,24 +30,24 @@ export class UnsentAnswer {
 
 /** The unread responses of one server thread. */
 export class UnsentAnswers {
-  readonly bytesMax: number;
-  bytes = 0;
+  readonly budget: ByteBudget;
   readonly #holders = new Set<UnsentAnswer>();
   readonly #onAdded: (() => void) | undefined;
 
   /** `onAdded` is called before each write to a client. */
   constructor(bytesMax: number, onAdded?: () => void) {
-    this.bytesMax = bytesMax;
+    this.budget = new ByteBudget(bytesMax);
     this.#onAdded = onAdded;
   }
 
   change(answer: UnsentAnswer, bytes: number): void {
     if (bytes > 0) this.#onAdded?.();
     answer.bytes += bytes;
-    this.bytes += bytes;
+    if (bytes > 0) this.budget.forceReserve(bytes);
+    else this.budget.release(-bytes);
     if (answer.bytes === 0) this.#holders.delete(answer);
     else this.#holders.add(answer);
-    while (this.bytes > this.bytesMax && this.#holders.size > 0) this.#cutLargest();
+    while (this.budget.freeBytes < 0 && this.#holders.size > 0) this.#cutLargest();
   }
 
   #cutLargest(): void {

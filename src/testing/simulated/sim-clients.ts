@@ -3,7 +3,6 @@
  * whose messages reach the production server code as bytes. Only HTTP/2 and the sockets are
  * omitted.
  */
-import { AnswerRoom } from "../../api/answer-room.ts";
 import { decodeProto, encodeProto } from "../../api/codec/message-codec.ts";
 import { WriteWindow } from "../../api/remote/write-window.ts";
 import { ServedStream } from "../../api/remote/served-stream.ts";
@@ -13,6 +12,7 @@ import { resolveConnectOptions, type ConnectOptions, type RemoteClient } from ".
 import { openOwnLink, type CallStream, type CallStreamListener } from "../../remote/own-link.ts";
 import { openRemoteClient } from "../../remote/remote-client.ts";
 import { noEndpoint, type Dial } from "../../remote/routing/link.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import type { SimCluster, SimNode } from "./sim-cluster.ts";
 import { SimMachine, SimProcess } from "./sim-process.ts";
 import type { SimRandom } from "./sim-random.ts";
@@ -93,7 +93,7 @@ export class SimClients {
     const served = new ServedStream({
       engine: internalsOf(node.engine!)!,
       caller,
-      room: new AnswerRoom(CALLS_BYTES_MAX),
+      room: new ByteBudget(CALLS_BYTES_MAX),
       // Small, so that writes have to wait for it.
       writes: new WriteWindow(32_768, CALLS_BYTES_MAX),
       messageBytesMax: MESSAGE_BYTES_MAX,
