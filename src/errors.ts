@@ -177,11 +177,6 @@ export function invalidValue(key: string, issues: readonly ValueIssue[]): Engine
   });
 }
 
-/** Throws INTERNAL if an invariant is violated. Such a bug stops the node but not the process. */
-export function assertInvariant(holds: boolean, invariant: string): asserts holds {
-  if (!holds) throw new EngineError("INTERNAL", `broken invariant: ${invariant}`, { invariant });
-}
-
 /**
  * Rewrites a step's TIMEOUT error to name the timeout of the whole call. For multi-step calls,
  * which give each step the remaining time.

@@ -1,6 +1,7 @@
 /**
- * Thrown when a core invariant is violated. The node stops and reports INTERNAL, but the process
- * keeps running.
+ * Thrown when an invariant is violated, which is always a bug and never the result of bad input. The
+ * process keeps running: a node stops and reports INTERNAL, and a server fails the affected call or
+ * closes its connection.
  */
 export class InvariantError extends Error {
   constructor(invariant: string) {

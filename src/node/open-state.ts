@@ -1,8 +1,8 @@
 /** Opens a node's initial state: either the key-value store or a custom state machine. */
 import { ANSWER_BYTES_MAX } from "../core/kv/limits.ts";
 import type { RecoveredLog } from "../core/raft/ready.ts";
-import { assertInvariant } from "../errors.ts";
 import type { Storage } from "../storage/storage.ts";
+import { assert } from "../core/assert.ts";
 import type { Environment } from "./context/environment.ts";
 import { KvState } from "./data/kv-state.ts";
 import { historyRules } from "./data/history-keeper.ts";
@@ -69,7 +69,7 @@ async function openKvState({
 
 async function openUserState({ environment, options, storage }: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
   const { clock } = environment;
-  assertInvariant(environment.openStateMachine !== undefined, "an environment opens the state machine that its options name");
+  assert(environment.openStateMachine !== undefined, "an environment opens the state machine that its options name");
   const { module } = options.stateMachine!;
   const opened = await environment.openStateMachine();
   const machine = new UserMachine({ machine: opened, name: module === "" ? "given as a function" : module, clock });

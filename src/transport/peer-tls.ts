@@ -12,6 +12,7 @@ import type { PeerCertificate, SecureContext, SecureContextOptions, TlsOptions, 
 import { EngineError, messageOf } from "../errors.ts";
 import type { SocketPath } from "../host/address.ts";
 import { refusalByRules, type CertificateRules } from "../host/certificate-rules.ts";
+import { InvariantError } from "../core/assert.ts";
 import { diallingWithKeys, listeningWithKeys, type JoinKeys } from "./join-key.ts";
 import { socketProblem } from "./socket-problem.ts";
 
@@ -172,9 +173,7 @@ function checkRules({ raw }: PeerCertificate, rules: CertificateRules | undefine
 }
 
 function neverLookup(hostname: string): never {
-  throw new EngineError("INTERNAL", `broken invariant: peers are dialled by IP address, not as ${hostname}`, {
-    invariant: "peers are dialled by IP address",
-  });
+  throw new InvariantError(`peers are dialled by IP address, not as ${hostname}`);
 }
 
 function invalidTls(reason: string, cause?: unknown): EngineError<"INVALID_ARGUMENT"> {

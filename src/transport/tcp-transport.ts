@@ -8,10 +8,11 @@
 import { isIP } from "node:net";
 import { nextTick } from "node:process";
 import type { MemberId } from "../core/raft/configuration.ts";
-import { assertInvariant, invalidArgument } from "../errors.ts";
+import { invalidArgument } from "../errors.ts";
 import type { Clock, Timer } from "../host/clock.ts";
 import type { Random } from "../host/random.ts";
 import { formatMemberPlaces, parseMemberPlaces, type Address, type MemberPlace } from "../host/address.ts";
+import { assert } from "../core/assert.ts";
 import { TRANSPORT_LIMITS, type TransportLimits } from "./limits.ts";
 import { Listener } from "./listener.ts";
 import { OutgoingLink, type LinkContext, type PeerCall } from "./outgoing-link.ts";
@@ -209,7 +210,7 @@ class TcpLinks implements TcpTransport {
     const link = lane === "snapshot" ? peer?.snapshot : peer?.consensus;
     let bytes = 0;
     for (const part of frame) bytes += part.byteLength;
-    assertInvariant(bytes > 0, "a frame has at least its type");
+    assert(bytes > 0, "a frame has at least its type");
     if (link !== undefined && bytes <= this.#limits.frameBytesMax && link.send(lane, frame, written)) return true;
     const meter = this.#meters.get(to);
     if (meter !== undefined) meter.sendFailures++;
@@ -246,7 +247,7 @@ class TcpLinks implements TcpTransport {
   }
 
   setTls(tls: TlsConfig): void {
-    assertInvariant(this.#tls !== undefined, "only an encrypted transport takes new certificates");
+    assert(this.#tls !== undefined, "only an encrypted transport takes new certificates");
     this.#tls = createDialTls(tls);
     this.#listener?.setTls(tls);
   }

@@ -15,8 +15,9 @@ import { Accounts } from "../../core/kv/accounts/accounts.ts";
 import { parseAsciiJson } from "../../core/kv/accounts/ascii-json.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { isJudged, judge, NEEDS_ADMIN, type Need } from "../../core/kv/accounts/judge.ts";
-import { assertInvariant, EngineError } from "../../errors.ts";
+import { EngineError } from "../../errors.ts";
 import type { AccountsDoubt, AccountsNews, CallId, ToNode } from "../../node/context/boundary.ts";
+import { assert } from "../../core/assert.ts";
 import { denialError } from "../calls/account-errors.ts";
 import type { EngineContext } from "../calls/call-context.ts";
 import { copyOf } from "../calls/calls.ts";
@@ -277,8 +278,7 @@ export class Gate {
     if (news.kind === "caughtUp") this.#doubt = "none";
     else if (news.kind === "copy") {
       this.accounts = new Accounts();
-      for (const text of news.texts)
-        assertInvariant(this.accounts.restore(parseAsciiJson(text)), "a copy of accounts can be read");
+      for (const text of news.texts) assert(this.accounts.restore(parseAsciiJson(text)), "a copy of accounts can be read");
       this.#doubt ??= news.doubt;
       this.#noteChange();
     } else {

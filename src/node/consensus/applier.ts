@@ -8,7 +8,8 @@ import { ACCOUNTS_LEVEL } from "../../core/levels.ts";
 import { entryPayload, type Entry } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Storage } from "../../storage/storage.ts";
-import { assertInvariant, EngineError } from "../../errors.ts";
+import { EngineError } from "../../errors.ts";
+import { assert } from "../../core/assert.ts";
 import type { CallId } from "../context/boundary.ts";
 import type { TurnPart } from "../context/node-part.ts";
 import type { CopyLag } from "../stored/copy-lag.ts";
@@ -210,7 +211,7 @@ export class Applier implements TurnPart {
   #finish({ entry, wanted }: { readonly entry: Entry; readonly wanted: BatchHeader | undefined }): void {
     this.#current = undefined;
     this.#options.copyLag?.onApplied(entry.record.byteLength);
-    assertInvariant(this.#state.appliedIndex === entry.index, "the state machine has applied the entry that it was given");
+    assert(this.#state.appliedIndex === entry.index, "the state machine has applied the entry that it was given");
     if (wanted !== undefined) this.#options.onResults(wanted, this.#state.results());
     if (entry.kind === "configuration") this.#options.onConfiguration();
     this.#options.raft.onApplied(entry.index);

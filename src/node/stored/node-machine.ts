@@ -6,9 +6,9 @@ import { KvMachine } from "../../core/kv/machine/machine.ts";
 import { SnapshotFault, SnapshotRestoring } from "../../core/kv/snapshots/restoring.ts";
 import { createTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import { assertInvariant } from "../../errors.ts";
 import type { Random } from "../../host/random.ts";
 import type { Storage } from "../../storage/storage.ts";
+import { assert } from "../../core/assert.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import type { StateRestoring } from "../context/replicated-state.ts";
 import { loadStoredState, usesStore, type StoredSoFar } from "./stored-state.ts";
@@ -78,7 +78,7 @@ export class MachineRestoring implements StateRestoring {
 
   /** The new state. Available only after finish() has succeeded. */
   get machine(): NodeMachine {
-    assertInvariant(this.#kv !== undefined, "a state is used once it is whole");
+    assert(this.#kv !== undefined, "a state is used once it is whole");
     return { kv: this.#kv, table: this.#table };
   }
 }

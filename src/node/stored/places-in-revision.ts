@@ -6,7 +6,7 @@
  * Positions are kept in open-addressing hash maps keyed by reference, sharded so that no single
  * resize is large.
  */
-import { assertInvariant } from "../../errors.ts";
+import { assert } from "../../core/assert.ts";
 
 const SLOTS_MIN = 64;
 const MAPS_LOG2 = 8;
@@ -45,7 +45,7 @@ class PlaceMap {
   }
 
   set(ref: number, place: number): void {
-    assertInvariant(ref !== 0, "a record has a reference");
+    assert(ref !== 0, "a record has a reference");
     if (place === 0) {
       this.delete(ref);
       return;

@@ -4,8 +4,8 @@
  * and removes the new store.
  */
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import { assertInvariant } from "../../errors.ts";
 import type { StateStore, Storage } from "../../storage/storage.ts";
+import { assert } from "../../core/assert.ts";
 import { MachineRestoring } from "./node-machine.ts";
 import type { SnapshotSink } from "./snapshot-transfer.ts";
 import type { StateRestoring } from "../context/replicated-state.ts";
@@ -41,7 +41,7 @@ export class StoreSink implements SnapshotSink<StateRestoring> {
   }
 
   async prepare(restoring: StateRestoring, onProgress: () => void): Promise<void> {
-    assertInvariant(restoring instanceof MachineRestoring, "a store holds key-value data");
+    assert(restoring instanceof MachineRestoring, "a store holds key-value data");
     const { storage, meta, pause } = this.#options;
     this.#writer = new StoreWriter({
       storage,
@@ -65,7 +65,7 @@ export class StoreSink implements SnapshotSink<StateRestoring> {
   }
 
   async commit(options: { readonly resetLog: boolean }): Promise<void> {
-    assertInvariant(this.#store !== undefined, "what is committed was prepared");
+    assert(this.#store !== undefined, "what is committed was prepared");
     await this.#store.name(options);
     this.#isOver = true;
   }

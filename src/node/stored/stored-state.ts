@@ -17,12 +17,13 @@ import { DELETE_HEADER_BYTES, SNAPSHOT_HEADER_BYTES, TAG_BASE, TAG_PUT } from ".
 import { SnapshotFault, SnapshotRestoring } from "../../core/kv/snapshots/restoring.ts";
 import { createTable, type PackedTable } from "../../core/kv/table/packed-table.ts";
 import type { Pin, KvMachine } from "../../core/kv/machine/machine.ts";
-import { assertInvariant, EngineError } from "../../errors.ts";
+import { EngineError } from "../../errors.ts";
 import type { Random } from "../../host/random.ts";
 import { readPages } from "../../storage/image.ts";
 import { numberKey, readNumberKey } from "../../storage/records/record-index.ts";
 import { readRecords } from "../../storage/records/store-format.ts";
 import type { StateStore } from "../../storage/storage.ts";
+import { assert } from "../../core/assert.ts";
 import type { NodeOptions } from "../context/node-options.ts";
 import { PlacesInRevision } from "./places-in-revision.ts";
 
@@ -64,7 +65,7 @@ export async function loadStoredState(
   readonly stored: StoredSoFar | undefined;
 }> {
   const { header } = store;
-  assertInvariant(header !== undefined, "a store that the log names has a header");
+  assert(header !== undefined, "a store that the log names has a header");
   const table = createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
   const loading = new Loading(store, table, onProgress);
   await loading.pages();
@@ -179,7 +180,7 @@ class Loading {
       put: (keyAt, keyBytes, _at, end) => onRecord(page.subarray(keyAt, keyAt + keyBytes), keyAt + keyBytes, end),
       delete: () => {},
     });
-    assertInvariant(problem === undefined, "what a store answers can be read");
+    assert(problem === undefined, "what a store answers can be read");
   }
 }
 

@@ -12,9 +12,10 @@
  */
 import { ByteWriter } from "../../core/bytes.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import { EngineError, assertInvariant, toWire } from "../../errors.ts";
+import { EngineError, toWire } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { StateStore } from "../../storage/storage.ts";
+import { assert } from "../../core/assert.ts";
 import type { CallId, ToNode } from "../context/boundary.ts";
 import type {
   ReplicatedState,
@@ -235,10 +236,7 @@ export class UserState implements ReplicatedState {
     this.#appliedIndex = meta.lastIncludedIndex;
     this.#clockMs = meta.clockMs;
     const store = this.#openStore();
-    assertInvariant(
-      store?.header?.meta.lastIncludedIndex === meta.lastIncludedIndex,
-      "an installed snapshot is what the log names",
-    );
+    assert(store?.header?.meta.lastIncludedIndex === meta.lastIncludedIndex, "an installed snapshot is what the log names");
     this.#restoring = this.#machine.restore(store).then(
       () => {
         this.#restoring = undefined;

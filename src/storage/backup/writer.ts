@@ -5,7 +5,7 @@
 // oxlint-disable-next-line no-restricted-imports -- a digest, which draws nothing
 import { createHash, type Hash } from "node:crypto";
 import { encodeJson } from "../../host/text.ts";
-import { assertInvariant } from "../../errors.ts";
+import { assert } from "../../core/assert.ts";
 import {
   BACKUP_DIGEST_BYTES,
   BACKUP_END_BYTES,
@@ -49,7 +49,7 @@ export class BackupWriter {
 
   /** Returns the slice with its header. A slice holds 1 byte to 256 KiB. */
   slice(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
-    assertInvariant(
+    assert(
       bytes.byteLength > 0 && bytes.byteLength <= BACKUP_SLICE_BYTES_MAX,
       "slices of a backup are neither empty nor too long",
     );

@@ -18,8 +18,8 @@
  */
 import { STAMPS_LEVEL } from "../../core/levels.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
-import { assertInvariant } from "../../errors.ts";
 import { FileError, type FileHandle } from "../../host/file-system.ts";
+import { assert } from "../../core/assert.ts";
 import { GroupIndex } from "./group-index.ts";
 import { GroupReader } from "./group-reader.ts";
 import {
@@ -259,18 +259,15 @@ export class SegmentLog {
    */
   nameBase(base: LogBase): void {
     const { lastIncludedIndex, lastIncludedTerm } = base.meta;
-    assertInvariant(
+    assert(
       lastIncludedIndex >= this.#state.firstIndex - 1 && lastIncludedIndex <= this.#state.lastIndex,
       "a state that keeps the log ends inside it",
     );
-    assertInvariant(
+    assert(
       this.#state.terms.at(lastIncludedIndex) === lastIncludedTerm,
       "a state that keeps the log has the log's term at its last index",
     );
-    assertInvariant(
-      lastIncludedIndex >= this.#state.base.meta.lastIncludedIndex,
-      "a state is not older than the one named before it",
-    );
+    assert(lastIncludedIndex >= this.#state.base.meta.lastIncludedIndex, "a state is not older than the one named before it");
     this.#writeGroup([jsonGroup(RECORD_BASE, base)]);
   }
 
@@ -531,7 +528,7 @@ export class SegmentLog {
 
   #fold(part: Uint8Array, start: number, segment: Segment, offset: number): void {
     const first = this.#state.fold(part, start);
-    assertInvariant(typeof first === "number", `the log takes only what follows its end: ${first}`);
+    assert(typeof first === "number", `the log takes only what follows its end: ${first}`);
     if (first === Infinity) return;
     noteFirstIndex(this.#segments, first);
     // These may be two parts of one group. One item covers both, unless the second part starts at
@@ -594,7 +591,7 @@ export class SegmentLog {
 
   #segmentOf(number: number): Segment {
     const segment = this.#segments.find((candidate) => candidate.number === number);
-    assertInvariant(segment !== undefined, "the index names segments that are there");
+    assert(segment !== undefined, "the index names segments that are there");
     return segment;
   }
 }

@@ -5,9 +5,10 @@
  * The default store is synchronous. A custom store may be slow, in which case later store requests
  * wait but the log continues.
  */
-import { EngineError, assertInvariant, invalidArgument } from "../../errors.ts";
+import { EngineError, invalidArgument } from "../../errors.ts";
 import { FileError, type FileSystem } from "../../host/file-system.ts";
 import { randomId, type Random } from "../../host/random.ts";
+import { assert } from "../../core/assert.ts";
 import { STORE_NAME } from "../log/log-state.ts";
 import { corrupt, isNoSpace, type DiscardedTail } from "../storage-failure.ts";
 import type { ModuleRef, OpenRecordStore, RecordStore } from "./record-store.ts";
@@ -346,7 +347,7 @@ class ForeignStore implements OpenStore {
 
   async write(part: Uint8Array, last: boolean): Promise<void> {
     const problem = this.#batch.add(part);
-    assertInvariant(problem === undefined, "parts are made by this program");
+    assert(problem === undefined, "parts are made by this program");
     this.isInBatch = !last;
     if (!last) return;
     const { puts, deletes } = this.#batch;

@@ -9,7 +9,7 @@
  * A frozen index is a point-in-time view, implemented by copy-on-write of the chunks.
  */
 import { mapKey } from "../../core/bytes.ts";
-import { assertInvariant } from "../../errors.ts";
+import { assert } from "../../core/assert.ts";
 
 /** The number of entries in a chunk. */
 const CHUNK = 512;
@@ -439,7 +439,7 @@ export class FrozenIndex {
       const keys = this.#numbers[this.#tag];
       const at = keys?.chunks[this.#chunk];
       if (keys === undefined || at === undefined) return;
-      assertInvariant(at.count > 0, "no chunk is empty");
+      assert(at.count > 0, "no chunk is empty");
       const edge = isReverse ? 0 : at.count - 1;
       const key = numberKey(keys.tag, at.chunk.high[edge]!, at.chunk.low[edge]!);
       const isBefore = isReverse ? end !== undefined && compareKeys(key, end) >= 0 : compareKeys(key, start) < 0;

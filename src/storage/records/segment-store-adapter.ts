@@ -1,9 +1,10 @@
 /** Adapts the default store to the RecordStore interface. File I/O runs in the caller's thread. */
-import { assertInvariant, invalidArgument } from "../../errors.ts";
+import { invalidArgument } from "../../errors.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
 import { createNodeRandom } from "../../host/node-random.ts";
 import type { FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
+import { assert } from "../../core/assert.ts";
 import { checkBatch, checkKey } from "./record-checks.ts";
 import type { RecordBatch, RecordRange, RecordStore } from "./record-store.ts";
 import { STORE_SEGMENT_BYTES, STORE_SEGMENT_BYTES_MIN, SegmentStore } from "./segment-store.ts";
@@ -50,7 +51,7 @@ class SegmentRecordStore implements RecordStore {
         for (let page = reading.read(PART_BYTES_MAX); page !== undefined; page = reading.read(PART_BYTES_MAX)) {
           const reader = new BatchReader();
           const problem = reader.add(page);
-          assertInvariant(problem === undefined, "what was read was verified");
+          assert(problem === undefined, "what was read was verified");
           yield reader.puts;
         }
       } finally {

@@ -10,8 +10,9 @@
  * Batches are written immediately but are durable only after sync(). The store must not be used
  * after a failed file operation, except for a write that ran out of disk space.
  */
-import { assertInvariant, invalidArgument } from "../../errors.ts";
+import { invalidArgument } from "../../errors.ts";
 import type { FileHandle } from "../../host/file-system.ts";
+import { assert } from "../../core/assert.ts";
 import { GROUP_HEADER_BYTES, LOG_RECORD_HEADER_BYTES, roundUpToSector, sealGroup } from "../log/log-format.ts";
 import { ReadWindow, SegmentReader, describeBytes } from "../log/segment.ts";
 import { corrupt } from "../storage-failure.ts";
@@ -184,7 +185,7 @@ export class SegmentStore {
       },
       onDead: (entry) => this.#forget(entry.place, entry.bytes),
     });
-    assertInvariant(this.#index.count === records, "a batch changes the number of records as it said");
+    assert(this.#index.count === records, "a batch changes the number of records as it said");
     this.#syncIfLong(current.usedBytes);
   }
 
@@ -342,7 +343,7 @@ export class SegmentStore {
   #rewriteSlice(): void {
     if (this.#rewriting === undefined) {
       const segment = this.#segments[0]!;
-      assertInvariant(segment !== this.#current, "the segment that is written to is not rewritten");
+      assert(segment !== this.#current, "the segment that is written to is not rewritten");
       const reader = new SegmentReader(this.#options.fileSystem, segment.path, segment.number, this.#rewriteWindow);
       reader.nonce = segment.nonce;
       this.#rewriting = { segment, reader, offset: segment.headBytes };
@@ -414,7 +415,7 @@ export class SegmentStore {
   /** Removes the oldest segment, whose live records have been moved. */
   #removeOldest(): void {
     const { segment, reader } = this.#rewriting!;
-    assertInvariant(
+    assert(
       segment.liveRecords === 0 && segment === this.#segments[0],
       "a segment goes once nothing in it is live, and the oldest first",
     );

@@ -8,7 +8,8 @@ import { decodeJson, encodeJson } from "../../host/text.ts";
 import { type Entry, decodeEntry } from "../../core/raft/entry.ts";
 import { withFeatureLevel, type SnapshotMeta } from "../../core/raft/message.ts";
 import type { RecoveredLog } from "../../core/raft/ready.ts";
-import { EngineError, assertInvariant, fromWire, invalidArgument } from "../../errors.ts";
+import { EngineError, fromWire, invalidArgument } from "../../errors.ts";
+import { assert } from "../../core/assert.ts";
 import { AppendGatherer, recordBytes, type Gathered } from "../log/append-gatherer.ts";
 import { CallTimer } from "../../core/time-histogram.ts";
 import type { DiskGauges, DiskPort, DiskProgress, DiskReply, DiskRequest, DiskValue, RecoveredWire } from "./disk-protocol.ts";
@@ -536,7 +537,7 @@ class PortStore implements StateStore {
   }
 
   async write(part: Uint8Array, { last, header }: { readonly last: boolean; readonly header?: StoreHeader }): Promise<void> {
-    assertInvariant(header === undefined || last, "a header comes with the end of a batch");
+    assert(header === undefined || last, "a header comes with the end of a batch");
     await this.#write(part, last && header === undefined);
     if (header === undefined) return;
     // The header is the batch's last part, so the two take effect atomically.
@@ -555,7 +556,7 @@ class PortStore implements StateStore {
   }
 
   async name({ resetLog }: { readonly resetLog: boolean }): Promise<void> {
-    assertInvariant(this.header !== undefined, "a store that is named holds a state");
+    assert(this.header !== undefined, "a store that is named holds a state");
     this.#isOver = true;
     try {
       await this.#storage.name(this, resetLog);

@@ -4,9 +4,10 @@
  * code. After a fatal error, every request fails with that error.
  */
 import { decodeEntry } from "../../core/raft/entry.ts";
-import { EngineError, invalidArgument, toWire, type WireError } from "../../errors.ts";
+import { EngineError, invalidArgument, toWire, type WireError, asEngineError } from "../../errors.ts";
 import { FileError, type FileSystem } from "../../host/file-system.ts";
 import type { Random } from "../../host/random.ts";
+import { InvariantError } from "../../core/assert.ts";
 import type {
   AppendRequest,
   DiskGauges,
@@ -326,10 +327,10 @@ export class DiskServer {
       this.failure ??= wire;
       return { id, error: this.failure, fatal: true };
     }
-    // Other errors are simulated crashes or bugs, and are not reported to the caller.
-    if (!EngineError.is(error)) throw error;
-    const wire = toWire(error);
-    if (error.code === "INVALID_ARGUMENT") return { id, error: wire, gauges: this.gauges };
+    // Other errors are simulated crashes or unexpected bugs, and are not reported to the caller.
+    if (!EngineError.is(error) && !(error instanceof InvariantError)) throw error;
+    const wire = toWire(asEngineError(error));
+    if (wire.code === "INVALID_ARGUMENT") return { id, error: wire, gauges: this.gauges };
     this.failure ??= wire;
     return { id, error: this.failure, fatal: true };
   }

@@ -8,8 +8,9 @@
  * find the directory locked.
  */
 import { parentPort, receiveMessageOnPort, workerData, type Transferable } from "node:worker_threads";
-import { EngineError, assertInvariant, toWire, type WireError } from "../../errors.ts";
+import { EngineError, toWire, type WireError, asEngineError } from "../../errors.ts";
 import { createNodeFileSystem } from "../../host/node-file-system.ts";
+import { assert, InvariantError } from "../../core/assert.ts";
 import { packReply, RequestReceiver, type DiskMessage } from "./disk-channel.ts";
 import type { DiskReply, DiskRequest, DiskValue } from "./disk-protocol.ts";
 import { DiskQueue, LOOK_MS } from "./disk-queue.ts";
@@ -54,8 +55,8 @@ async function serve(port: NonNullable<typeof parentPort>, data: DiskWorkerData)
     checkThreadVersion(data.version);
     opened = await openDiskServer(data, fileSystem, (progress) => port.postMessage({ id: 0, progress } satisfies DiskReply));
   } catch (error) {
-    if (!EngineError.is(error)) throw error;
-    port.postMessage({ kind: "refused", error: toWire(error) } satisfies DiskWorkerGreeting);
+    if (!EngineError.is(error) && !(error instanceof InvariantError)) throw error;
+    port.postMessage({ kind: "refused", error: toWire(asEngineError(error)) } satisfies DiskWorkerGreeting);
     return;
   }
   const { server, lock } = opened;
@@ -125,6 +126,6 @@ function transferable(value: DiskValue): Transferable[] {
 function whole(bytes: Uint8Array): ArrayBuffer {
   const { buffer } = bytes;
   // The buffer may be larger than the page. All of it is reused for a later page.
-  assertInvariant(buffer instanceof ArrayBuffer && bytes.byteOffset === 0, "an answer has a buffer of its own");
+  assert(buffer instanceof ArrayBuffer && bytes.byteOffset === 0, "an answer has a buffer of its own");
   return buffer;
 }
