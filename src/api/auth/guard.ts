@@ -85,10 +85,10 @@ export class Guard {
     const release = this.#backend.waitingRequests.keep(request, call);
     let result: unknown;
     try {
-      return (result = this.#handler(request, call, ANONYMOUS));
+      result = this.#handler(request, call, ANONYMOUS);
+      return result instanceof Promise ? result.finally(release) : result;
     } finally {
-      if (result instanceof Promise) result.then(release, release);
-      else release();
+      if (!(result instanceof Promise)) release();
     }
   }
 
@@ -107,12 +107,15 @@ export class Guard {
     const needs = this.#needs(request);
     const isOfUser = !(identified instanceof Promise) && identified.caller.user !== "";
     const release = this.#backend.waitingRequests.keep(request, call, isOfUser);
-    const admitted = this.#admit(call, identified, needs);
-    admitted.then(release, release);
-    const login = await admitted.catch(async (error: unknown) => {
+    let login: Login;
+    try {
+      login = await this.#admit(call, identified, needs);
+    } catch (error) {
       if (this.#audit !== undefined) this.#noteDenial(this.#located(await callerOf(identified), call), needs, error);
       throw this.#wireError(error);
-    });
+    } finally {
+      release();
+    }
     if (call.isCancelled) throw etcdError("cancelled");
     const held = this.#isHeld ? new HeldCall(call, this.#kind !== "unary") : undefined;
     const result = this.#run(request, call, login, needs, held);

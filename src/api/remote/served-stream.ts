@@ -9,6 +9,7 @@ import { EngineError, invalidArgument, toWire } from "../../errors.ts";
 import type { CallId, FromNode, MembersState, NodeStatus } from "../../node/context/boundary.ts";
 import { bytesOfAnswer, isHeldCall, type AnsweredCall } from "../../node/context/call-table.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
+import { assert } from "../../core/assert.ts";
 import type { MessageInit } from "../schema/messages.ts";
 import { checkedCall, checkedWatch, type RemoteRequest } from "./checked-requests.ts";
 import {
@@ -222,19 +223,24 @@ export class ServedStream implements WatchOutlet {
 
   /** Passes writes to the node for as long as there is memory for their results. */
   readonly #passWrites = (): void => {
-    const { writes } = this.#options;
-    for (const [relayed, { resultBytes, arrivedAt }] of this.#waitingWrites) {
-      const { call } = relayed;
-      const isWide = call.kind === "write" && call.isWide === true;
-      if (resultBytes > 0 && (this.#isFull || (isWide && this.#wideWrites.size >= this.#wideWindow.size))) break;
-      if (!writes.reserve(resultBytes, this.#passWrites)) return;
-      relayed.resultBytes = resultBytes;
-      if (isWide) this.#wideWrites.add(relayed);
-      this.#unqueueWrite(relayed);
-      const timeoutMs = Math.max(0, Math.ceil(call.timeoutMs - (this.#engine.context.clock.now() - arrivedAt)));
-      this.#ask(relayed, timeoutMs).catch(this.#end);
+    try {
+      const { writes } = this.#options;
+      for (const [relayed, { resultBytes, arrivedAt }] of this.#waitingWrites) {
+        const { call } = relayed;
+        const isWide = call.kind === "write" && call.isWide === true;
+        if (resultBytes > 0 && (this.#isFull || (isWide && this.#wideWrites.size >= this.#wideWindow.size))) break;
+        if (!writes.reserve(resultBytes, this.#passWrites)) return;
+        assert(relayed.resultBytes === 0, "a write reserves memory for its results once");
+        relayed.resultBytes = resultBytes;
+        if (isWide) this.#wideWrites.add(relayed);
+        this.#unqueueWrite(relayed);
+        const timeoutMs = Math.max(0, Math.ceil(call.timeoutMs - (this.#engine.context.clock.now() - arrivedAt)));
+        this.#ask(relayed, timeoutMs).catch(this.#end);
+      }
+      writes.leave(this.#passWrites);
+    } catch (error) {
+      this.#end(error);
     }
-    writes.leave(this.#passWrites);
   };
 
   #unqueueWrite(relayed: Relayed): void {
@@ -332,7 +338,7 @@ export class ServedStream implements WatchOutlet {
   }
 
   #forget(relayed: Relayed): void {
-    this.#calls.delete(relayed.call.call);
+    assert(this.#calls.delete(relayed.call.call), "a call releases its resources once");
     this.#options.room.release(relayed.bytes);
     if (relayed.call.kind !== "write") return;
     this.#unqueueWrite(relayed);
@@ -372,7 +378,12 @@ export class ServedStream implements WatchOutlet {
 
   readonly #end = (error: unknown): void => {
     if (this.#closed.signal.aborted) return;
-    this.close();
+    try {
+      this.close();
+    } catch (failure) {
+      // The callers are promise callbacks, which must not throw.
+      return this.#options.end(failure);
+    }
     this.#options.end(error);
   };
 

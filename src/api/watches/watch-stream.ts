@@ -7,6 +7,7 @@ import { compareBytes } from "../../core/bytes.ts";
 import { withShortBounds } from "../../core/kv/limits.ts";
 import type { Timer } from "../../host/clock.ts";
 import { LongMessage, type DuplexStream } from "../../rpc/index.ts";
+import { assert } from "../../core/assert.ts";
 import { ETCD_ERRORS, etcdError, wireError } from "../etcd-errors.ts";
 import type { ServiceAnswer } from "../handlers.ts";
 import { isOpenEnd, readInterval } from "../intervals.ts";
@@ -306,8 +307,9 @@ export class WatchStream implements StreamWatchOwner {
    */
   async sendLong(before: Uint8Array, revision: LongRevision): Promise<void> {
     this.#waiting ??= [];
-    this.#held = [];
     try {
+      assert(this.#held === undefined, "a stream sends one large response at a time");
+      this.#held = [];
       await this.#call.sendLong(new LongMessage(before.length + revision.bytes, this.#piecesOf(before, revision)));
     } catch (error) {
       this.fail(error);
@@ -338,7 +340,9 @@ export class WatchStream implements StreamWatchOwner {
 
   /** Sends a response in three parts, the last of which may be large and is shared with other responses. */
   sendParts(first: Uint8Array, second: Uint8Array, third: Uint8Array): void {
-    if (!this.#isEnded && !this.#call.sendParts(first, second, third)) this.#wait();
+    if (this.#isEnded) return;
+    assert(this.#held === undefined, "nothing is sent in the middle of a large response");
+    if (!this.#call.sendParts(first, second, third)) this.#wait();
   }
 
   /** Returns whether the stream is writable. If not, the watch is woken once it is. */

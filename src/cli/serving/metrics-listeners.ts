@@ -68,7 +68,10 @@ export async function openMetricsListeners(server: Server, { metrics: places, se
     collectHttp1(request, response, memory, (call) => {
       const refusal = refusalOf(call, guard);
       if (refusal !== undefined) return call.respond(refusal.status, TEXT, `${refusal.reason}\n`);
-      routes.answer(call, { isMonitoring: true }).catch((error: unknown) => respondError(call, error));
+      routes
+        .answer(call, { isMonitoring: true })
+        .catch((error: unknown) => respondError(call, error))
+        .catch(() => call.abort());
     });
   };
   const routes = routesOf(server);

@@ -337,7 +337,6 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (this.#isSettled) return;
     this.#isSettled = true;
     this.#error = error;
-    this.#forgetRequest();
     if (this.#onAbort !== undefined) this.options?.signal?.removeEventListener("abort", this.#onAbort);
     const stream = this.#stream;
     if (stream !== undefined && !stream.isClosed && !(stream.localEnded && stream.remoteEnded)) {
@@ -345,8 +344,14 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       // be correct, but peers handle CANCEL better.
       stream.reset(Http2ErrorCode.CANCEL);
     }
-    this.#reader?.release();
-    this.#memory?.release(this.#held);
+    // Timers and abort signals settle calls too, so a failed assertion must not propagate.
+    try {
+      this.#forgetRequest();
+      this.#reader?.release();
+      this.#memory?.release(this.#held);
+    } catch (failure) {
+      stream?.connection.abort(failure);
+    }
     this.#held = 0;
     this.#owner.onSettled(this);
     this.#inbox?.end(error);

@@ -3,6 +3,7 @@
  * request body is buffered up to a limit, and the response may be streamed.
  */
 import { TLSSocket } from "node:tls";
+import { assert } from "../../core/assert.ts";
 import { SEND_BYTES_HIGH } from "./message-framing.ts";
 import { type HeaderBlock, HeaderName, headerNameOf, isHeaderNameValid, isHeaderValueValid } from "../hpack/header-field.ts";
 import { messageHeadOf } from "../http2/message-head.ts";
@@ -109,7 +110,7 @@ export class HttpExchange implements StreamListener {
    * including HTTP/1.1 connection-specific headers such as `connection` and `transfer-encoding`.
    */
   respond(status: number, headers: Readonly<Record<string, string>>, body?: Uint8Array): void {
-    if (this.#headSent) throw new Error("the response's head was already sent");
+    assert(!this.#headSent, "a request gets one response");
     if (!Number.isInteger(status) || status < 200 || status > 599)
       throw new RangeError(`not a valid status for a response: ${status}`);
     const fields = [":status", String(status)];
@@ -137,6 +138,7 @@ export class HttpExchange implements StreamListener {
    */
   write(bytes: Uint8Array): boolean {
     if (this.#isOver) return false;
+    assert(this.#headSent, "a response body follows its headers");
     this.#stream.write(bytes);
     if (this.#stream.isClosed) return false;
     if (this.#stream.queuedBytes < SEND_BYTES_HIGH) return true;
@@ -147,6 +149,12 @@ export class HttpExchange implements StreamListener {
   /** Ends the response. */
   end(): void {
     this.#stream.end();
+    this.#finish();
+  }
+
+  /** Resets the stream, because the response cannot be completed. */
+  abort(): void {
+    this.#stream.reset(Http2ErrorCode.INTERNAL_ERROR);
     this.#finish();
   }
 
@@ -225,18 +233,19 @@ export class HttpExchange implements StreamListener {
       callback?.();
     } catch (error) {
       this.#onFailure(error, this.path);
-      if (this.#headSent) {
-        this.#stream.reset(Http2ErrorCode.INTERNAL_ERROR);
-        this.#finish();
-      } else {
-        this.respond(500, {}, NO_BODY);
-      }
+      if (this.#headSent) this.abort();
+      else this.respond(500, {}, NO_BODY);
     }
   }
 
   #finish(): void {
     this.#isOver = true;
-    this.#memory.release(this.#heldBytes);
+    const bytes = this.#heldBytes;
     this.#heldBytes = 0;
+    try {
+      this.#memory.release(bytes);
+    } catch (error) {
+      this.#stream.connection.abort(error);
+    }
   }
 }

@@ -6,6 +6,7 @@
  * trailers or by cancellation (a reset, its deadline or a lost connection). After that, anything
  * that its handler does is ignored.
  */
+import { assert } from "../../core/assert.ts";
 import type { HeaderTemplate } from "../hpack/encoder.ts";
 import {
   SEND_BYTES_HIGH,
@@ -286,6 +287,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   #run(first: unknown): void {
+    assert(!this.#isHandling, "a call runs its handler once");
     this.#isHandling = true;
     this.#session.onHandlerStart();
     let result: unknown;
@@ -345,13 +347,18 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #onHandlerEnd(): void {
     if (!this.#isHandling) return;
     this.#isHandling = false;
-    this.#session.onHandlerEnd();
-    if (this.#isSettled) this.#releaseCall();
+    try {
+      this.#session.onHandlerEnd();
+      if (this.#isSettled) this.#releaseCall();
+    } catch (error) {
+      this.#stream.connection.abort(error);
+    }
   }
 
   #releaseCall(): void {
-    this.#memory.release(this.#heldBytes);
+    const bytes = this.#heldBytes;
     this.#heldBytes = 0;
+    this.#memory.release(bytes);
   }
 
   #respond(response: unknown): void {
@@ -408,11 +415,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
    */
   #breakOff(error: unknown): void {
     this.#session.onHandlerFailure(error, this.#registration.method.path);
-    try {
-      this.#stream.reset(Http2ErrorCode.INTERNAL_ERROR);
-    } catch {
-      this.#stream.connection.destroy(Http2ErrorCode.INTERNAL_ERROR, "us", "an answer could not be written");
-    }
+    this.#stream.reset(Http2ErrorCode.INTERNAL_ERROR);
     this.#cancel(new RpcError(GrpcStatus.INTERNAL, "the response could not be written", { cause: error }));
   }
 
@@ -528,6 +531,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   #sendStatus(error: RpcError): void {
     try {
+      assert(!this.#isSettled, "a call sends one status");
       const fields = statusFields(error);
       if (this.#headSent) {
         this.#stream.end(undefined, fields);
@@ -565,15 +569,20 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #settle(error: RpcError | undefined): void {
     this.#isSettled = true;
     if (this.heapIndex >= 0) this.#session.deadlines.remove(this);
-    this.#reader.release();
     this.#cancelCallbacks = undefined;
     const waiters = this.#writableWaiters;
     this.#writableWaiters = undefined;
     if (waiters !== undefined) for (const waiter of waiters) waiter.resolve();
-    this.#releaseRequest();
     this.#endInbox(error);
-    this.#inbox?.drop();
     if (!this.#returnedPromise) this.#onHandlerEnd();
-    if (!this.#isHandling) this.#releaseCall();
+    // Timers and promise callbacks end calls too, so a failed assertion must not propagate.
+    try {
+      this.#reader.release();
+      this.#releaseRequest();
+      this.#inbox?.drop();
+      if (!this.#isHandling) this.#releaseCall();
+    } catch (failure) {
+      this.#stream.connection.abort(failure);
+    }
   }
 }

@@ -1,5 +1,6 @@
 /** Per-connection state of the gRPC server: what its calls share, and how many handlers are running. */
 import { TLSSocket } from "node:tls";
+import { assert } from "../../core/assert.ts";
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import type { Http2Connection } from "../http2/connection.ts";
@@ -84,6 +85,7 @@ export class ServerSession implements CallSession {
   }
 
   onHandlerEnd(): void {
+    assert(this.#running > 0, "only a running handler ends");
     this.#running--;
     this.#owner.running--;
   }
@@ -112,11 +114,13 @@ export class ServerSession implements CallSession {
     ticket.charge(TICKET_REQUEST_BYTES + block.listBytes);
     if (++this.#queued >= QUEUED_TICKETS_MAX) this.#connection.pause();
     void ticket.started.then(() => --this.#queued === 0 && this.#connection.resume());
-    void ticket.verdict.then((verdict) => {
-      if (stream.isClosed) return;
-      const limited = verdict === "authenticated" ? undefined : { ticket, isRejected: verdict === "rejected" };
-      pending.resume((hasEnded) => this.#open(stream, block, hasEnded, limited));
-    });
+    void ticket.verdict
+      .then((verdict) => {
+        if (stream.isClosed) return;
+        const limited = verdict === "authenticated" ? undefined : { ticket, isRejected: verdict === "rejected" };
+        pending.resume((hasEnded) => this.#open(stream, block, hasEnded, limited));
+      })
+      .catch((error: unknown) => this.#connection.abort(error));
     return pending;
   }
 

@@ -64,7 +64,8 @@ export interface RpcServerOptions {
   /** Separates unauthenticated requests from the others. Without it, all requests are trusted. */
   readonly admission?: AdmissionControl;
   /**
-   * Called if a handler throws anything other than an RpcError. The client receives UNKNOWN. An
+   * Called if a handler throws anything other than an RpcError. The client receives UNKNOWN.
+   * Also called, with an empty path, if an internal error aborts a connection. An
    * exception from this callback is rethrown outside of any call.
    */
   readonly onHandlerFailure?: (error: unknown, path: string) => void;
@@ -264,6 +265,7 @@ export class RpcServer {
       onRequest: (stream, block, end) => session!.onRequest(stream, block, end),
       onReady() {},
       onGoaway() {},
+      onInternalError: (error) => this.#owner.onHandlerFailure(error, ""),
       onStreamEnd: (stream) => session!.onStreamEnd(stream),
       onEnd: (error) => {
         this.#connections.delete(connection);
@@ -299,8 +301,12 @@ export class RpcServer {
     }
     let unsentBytes = 0;
     for (const [connection, { clock, session }] of this.#connections) {
-      clock.check(nowMs);
-      session.check(nowMs);
+      try {
+        clock.check(nowMs);
+        session.check(nowMs);
+      } catch (error) {
+        connection.abort(error);
+      }
       unsentBytes += connection.sender.output.unsentBytes;
     }
     if (unsentBytes > this.#turn.sendMemory.bytesMax) this.#relieve(unsentBytes - this.#turn.sendMemory.bytesMax);

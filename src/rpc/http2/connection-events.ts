@@ -18,6 +18,8 @@ export interface Http2ConnectionEvents {
    * normal close.
    */
   onEnd(error: Http2Error | undefined): void;
+  /** Called when a bug, such as a failed assertion, aborts the connection. Must not throw. */
+  onInternalError?(error: unknown): void;
 }
 
 /** A no-op listener for streams that are no longer of interest. */

@@ -4,9 +4,11 @@
  * and `FrameRules` has the rules for each frame type.
  *
  * No input from the peer causes an exception. Either the frame is handled, or the stream is reset,
- * or the connection is closed with a GOAWAY.
+ * or the connection is closed with a GOAWAY. An exception, such as a failed assertion, is therefore
+ * a bug. It is caught where control enters the connection, and aborts that connection alone.
  */
 import type { Socket } from "node:net";
+import { assert } from "../../core/assert.ts";
 import { HpackDecoder } from "../hpack/decoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { TokenBucket } from "./token-bucket.ts";
@@ -122,8 +124,12 @@ export class Http2Connection implements StreamConnection {
   receive(chunk: Buffer): void {
     this.wasActive = true;
     if (this.isClosed) return;
-    this.#reader.push(chunk);
-    if (this.sender.isFlooded) this.#onFlooded();
+    try {
+      this.#reader.push(chunk);
+      if (this.sender.isFlooded) this.#onFlooded();
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   /** Server: applies backpressure. No further frame is processed until resume(). */
@@ -136,8 +142,12 @@ export class Http2Connection implements StreamConnection {
   resume(): void {
     if (!this.#reader.isPaused) return;
     this.wasActive = true;
-    this.#reader.resume();
-    if (!this.isClosed && !this.#reader.isPaused && !this.sender.isFlooded) this.socket.resume();
+    try {
+      this.#reader.resume();
+      if (!this.isClosed && !this.#reader.isPaused && !this.sender.isFlooded) this.socket.resume();
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   /** Client: whether a stream can be opened now. */
@@ -204,20 +214,35 @@ export class Http2Connection implements StreamConnection {
     this.socket.destroy();
   }
 
+  /** Reports an internal error and destroys the connection, whose state can no longer be trusted. */
+  abort(cause: unknown): void {
+    this.#events.onInternalError?.(cause);
+    if (!this.isClosed) this.#finish(new Http2Error(Http2ErrorCode.INTERNAL_ERROR, "us", "internal error", { cause }), "us");
+    this.socket.destroy();
+  }
+
   /** Writes everything that was queued in this event-loop iteration. */
   flush(): void {
     this.#isDirty = false;
     if (this.isClosed) return;
-    this.sender.pump();
-    this.sender.output.flush();
-    this.#isDirty = false;
+    try {
+      this.sender.pump();
+      this.sender.output.flush();
+      this.#isDirty = false;
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   /** Resets a stream without notifying its listener. */
   resetStream(stream: Stream, code: number): void {
     if (stream.isClosed || this.isClosed) return;
-    this.sender.rstStream(stream.id, code);
-    this.#removeStream(stream, true);
+    try {
+      this.sender.rstStream(stream.id, code);
+      this.#removeStream(stream, true);
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   /** Server: refuses a newly opened stream. The peer may retry, but only a limited number of times. */
@@ -256,27 +281,38 @@ export class Http2Connection implements StreamConnection {
   }
 
   onLocalEnd(stream: Stream): void {
-    stream.localEnded = true;
-    if (stream.remoteEnded) {
-      this.resetBudget.earn();
-      this.#removeStream(stream, false);
-    } else if (this.isServer) {
-      // The response is complete, so the rest of the request is not needed (RFC 9113, section 8.1).
-      this.sender.rstStream(stream.id, Http2ErrorCode.NO_ERROR);
-      this.#removeStream(stream, true);
+    try {
+      assert(!stream.localEnded, "a stream sends END_STREAM once");
+      stream.localEnded = true;
+      if (stream.remoteEnded) {
+        this.resetBudget.earn();
+        this.#removeStream(stream, false);
+      } else if (this.isServer) {
+        // The response is complete, so the rest of the request is not needed (RFC 9113, section 8.1).
+        this.sender.rstStream(stream.id, Http2ErrorCode.NO_ERROR);
+        this.#removeStream(stream, true);
+      }
+    } catch (error) {
+      this.abort(error);
     }
   }
 
   onConsumed(stream: Stream, bytes: number): void {
     if (bytes === 0 || this.isClosed || stream.isClosed) return;
-    stream.unconsumed -= bytes;
-    this.onRead(bytes);
-    if (stream.remoteEnded) return;
-    stream.ungranted += bytes;
-    if (stream.ungranted * 2 < this.limits.streamWindowBytes) return;
-    this.sender.windowUpdate(stream.id, stream.ungranted);
-    stream.receiveWindow += stream.ungranted;
-    stream.ungranted = 0;
+    try {
+      assert(bytes > 0 && bytes <= stream.unconsumed, "a stream consumes only bytes that it has received");
+      stream.unconsumed -= bytes;
+      this.onRead(bytes);
+      if (stream.remoteEnded) return;
+      stream.ungranted += bytes;
+      if (stream.ungranted * 2 < this.limits.streamWindowBytes) return;
+      this.sender.windowUpdate(stream.id, stream.ungranted);
+      stream.receiveWindow += stream.ungranted;
+      stream.ungranted = 0;
+      assert(stream.receiveWindow <= this.limits.streamWindowBytes, "a receive window never exceeds its advertised size");
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   /** Records that bytes were consumed or discarded. */
@@ -293,6 +329,7 @@ export class Http2Connection implements StreamConnection {
 
   /** Server: opens a stream for a request with valid headers. */
   onRequest(id: number, block: HeaderBlock, end: boolean): Stream {
+    assert(this.isServer && this.streams.get(id) === undefined, "a request opens a new stream on a server");
     const stream = new Stream(this, id, IGNORING_LISTENER, {
       send: this.sender.initialWindow,
       receive: this.limits.streamWindowBytes,
@@ -422,7 +459,8 @@ export class Http2Connection implements StreamConnection {
   }
 
   #removeStream(stream: Stream, resetByUs: boolean): void {
-    if (stream.isClosed) return;
+    if (stream.isClosed || this.isClosed) return;
+    assert(this.streams.get(stream.id) === stream, "a stream is in the table until it closes");
     stream.isClosed = true;
     this.streams.delete(stream);
     if (this.isServer) this.closedStreams.add(stream.id, resetByUs);
@@ -487,9 +525,18 @@ export class Http2Connection implements StreamConnection {
     this.streams.clear();
     for (const stream of streams) {
       stream.isClosed = true;
-      this.sender.forget(stream);
-      this.#events.onStreamEnd(stream);
-      stream.listener.onReset({ code, by, unprocessed: false, reason });
+      // A failure must not keep the other streams from ending.
+      try {
+        this.sender.forget(stream);
+      } catch (failure) {
+        this.abort(failure);
+      }
+      try {
+        this.#events.onStreamEnd(stream);
+        stream.listener.onReset({ code, by, unprocessed: false, reason });
+      } catch (failure) {
+        this.abort(failure);
+      }
     }
     this.sender.output.drop();
     this.#pings.length = 0;

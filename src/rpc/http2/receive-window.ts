@@ -3,6 +3,7 @@
  * replenished when data arrives rather than when it is read, so a stalled stream does not block the
  * others. It shrinks only when more than `unreadBytesMax` bytes are unread.
  */
+import { assert } from "../../core/assert.ts";
 import type { Http2Limits } from "./limits.ts";
 
 /** The receive window of one connection. */
@@ -27,6 +28,7 @@ export class ReceiveWindow {
 
   /** Records bytes that were read or discarded. */
   read(bytes: number): void {
+    assert(bytes <= this.#unread, "a connection consumes only bytes that it has received");
     this.#unread -= bytes;
   }
 

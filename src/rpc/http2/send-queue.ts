@@ -3,6 +3,7 @@
  * writes are coalesced so that they go out in few frames. Large ones are retained without copying
  * and must not be modified. Bounded by the connection's `sendQueueBytesMax`.
  */
+import { assert } from "../../core/assert.ts";
 import type { HeaderTemplate } from "../hpack/encoder.ts";
 
 const GATHERED_BYTES_MAX = 4096;
@@ -57,6 +58,7 @@ export class StreamSendQueue {
 
   /** Moves the first `length` bytes into the target. */
   copyTo(target: Buffer, at: number, length: number): void {
+    assert(length <= this.bytes, "only queued bytes are sent");
     this.bytes -= length;
     while (length > 0) {
       const piece = this.#pieces[this.#first]!;

@@ -7,6 +7,7 @@
  * backpressure, because the peer may need them to make progress.
  */
 import type { Socket } from "node:net";
+import { assert } from "../../core/assert.ts";
 import { encodedBytesMax, HpackEncoder, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { TokenBucket } from "./token-bucket.ts";
 import type { Http2Limits } from "./limits.ts";
@@ -231,8 +232,9 @@ export class Sender {
   /** Discards the queued data of a closed stream. */
   forget(stream: Stream): void {
     if (stream.queue === undefined) return;
-    this.#release(stream.queue.bytes);
+    const { bytes } = stream.queue;
     stream.queue = undefined;
+    this.#release(bytes);
     // The stream may still be on the send list, where it is skipped because it has no queue.
   }
 
@@ -255,6 +257,7 @@ export class Sender {
   #sendFrom(stream: Stream, queue: StreamSendQueue): void {
     const { output } = this;
     const length = Math.min(queue.bytes, stream.sendWindow, this.window, FRAME_BYTES_DEFAULT);
+    assert(length > 0, "a stream is served only if it has data and both windows are open");
     const last = length === queue.bytes;
     const flags = last && queue.ended && queue.trailers === undefined ? FLAG_END_STREAM : 0;
     stream.sendWindow -= length;
@@ -294,6 +297,7 @@ export class Sender {
   }
 
   #release(bytes: number): void {
+    assert(bytes <= this.queuedBytes, "a connection counts the queued bytes of all its streams");
     this.queuedBytes -= bytes;
     this.#memory.release(bytes);
   }

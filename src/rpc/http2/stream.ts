@@ -65,9 +65,9 @@ export interface StreamConnection {
   onConsumed(stream: Stream, bytes: number): void;
   resetStream(stream: Stream, code: number): void;
   failStream(stream: Stream, code: number, reason: string): void;
+  abort(cause: unknown): void;
   chargeReset(): void;
   chargeInflation(compressedBytes: number, inflatedBytes: number): boolean;
-  destroy(code: number, by: "us" | "network", reason: string): void;
 }
 
 export class Stream {

@@ -5,8 +5,10 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { TLSSocket } from "node:tls";
 import { callPeerOf, TICKET_ITEM_BYTES, type CallPeer, type HttpExchange, type Ticket } from "../../rpc/index.ts";
+import { assert } from "../../core/assert.ts";
 import type { BodyBudget } from "./body-budget.ts";
 import { UnsentAnswer, type UnsentAnswers } from "./unsent-answers.ts";
+import { withFaultBarrier } from "./fault-barrier.ts";
 
 export const JSON_TYPE = { "content-type": "application/json" } as const;
 
@@ -39,6 +41,8 @@ export interface HttpCall {
    */
   drained(): Promise<void>;
   end(): void;
+  /** Drops a response that cannot be completed, so that the client does not mistake it for a complete one. */
+  abort(): void;
   /** Calls back once if the client disconnects before the response ends. */
   onGone(callback: () => void): void;
   /**
@@ -81,11 +85,14 @@ export function collectHttp1(
     readonly answers: UnsentAnswers;
     readonly ticket?: Ticket | undefined;
     readonly isRejected?: boolean;
+    /** Receives an internal error, which also closes the connection. */
+    readonly onFault?: (error: unknown, path: string) => void;
   },
   onCall: (call: HttpCall, isDenied: boolean) => void,
 ): void {
-  const { bodies: budget, ticket } = memory;
-  const unsent = new UnsentAnswer(memory.answers, () => request.socket.destroy());
+  const { bodies: budget, ticket, onFault } = memory;
+  const { socket } = request;
+  const unsent = new UnsentAnswer(memory.answers, () => socket.destroy());
   const parts: Buffer[] = [];
   let bytes = 0;
   const giveBack = (): void => {
@@ -109,10 +116,10 @@ export function collectHttp1(
   request.on("error", () => {});
   response.on("error", () => {});
   // The body stays in memory until the response is sent or the client disconnects.
-  response.once("close", giveBack);
+  response.once("close", withFaultBarrier(socket, onFault, giveBack));
   if ((request.headersDistinct["host"]?.length ?? 0) > 1) return refuse(400, "there must be only one Host header");
   if (memory.isRejected === true) return deny();
-  request.on("data", (part: Buffer) => {
+  const onData = (part: Buffer): void => {
     const total = bytes + part.length;
     if (ticket !== undefined && total > ticket.bytesMax) return deny();
     if (total > budget.bodyBytesMax) return refuse(413, `a body must have at most ${budget.bodyBytesMax} bytes`);
@@ -120,11 +127,13 @@ export function collectHttp1(
     else if (!budget.grow(bytes, total)) return refuse(503, "too many large requests are under way");
     bytes += part.length;
     parts.push(part);
-  });
-  request.on("end", () => {
+  };
+  const onEnd = (): void => {
     // If the client has already disconnected, no event will report it.
     if (!response.destroyed) onCall(new Http1Call(request, response, { body: Buffer.concat(parts), unsent }), false);
-  });
+  };
+  request.on("data", withFaultBarrier(socket, onFault, onData));
+  request.on("end", withFaultBarrier(socket, onFault, onEnd));
 }
 
 /** The request line and headers of a node:http request. */
@@ -171,6 +180,7 @@ class Http1Call extends Http1Head implements HttpCall {
   respond(status: number, headers: Readonly<Record<string, string>>, body: string | Uint8Array): void {
     // Once the response has closed, these bytes would never be released.
     if (this.#response.destroyed) return;
+    assert(!this.#response.headersSent, "a request gets one response");
     const bytes = ownBytesOf(body);
     this.#unsent.add(bytes.length);
     this.#response.writeHead(status, { ...headers, "content-length": String(bytes.length) });
@@ -178,6 +188,7 @@ class Http1Call extends Http1Head implements HttpCall {
   }
 
   begin(status: number, headers: Readonly<Record<string, string>>): void {
+    assert(!this.#response.headersSent, "a request gets one response");
     this.#response.writeHead(status, headers);
     this.#response.flushHeaders();
   }
@@ -215,6 +226,10 @@ class Http1Call extends Http1Head implements HttpCall {
 
   end(): void {
     this.#response.end();
+  }
+
+  abort(): void {
+    this.#response.req.socket.destroy();
   }
 
   onGone(callback: () => void): void {
@@ -305,6 +320,10 @@ export class Http2Call implements HttpCall {
 
   end(): void {
     if (!this.#isGone) this.#exchange.end();
+  }
+
+  abort(): void {
+    this.#exchange.abort();
   }
 
   onGone(callback: () => void): void {

@@ -29,6 +29,7 @@ import type { Strangers } from "../strangers.ts";
 import { UnsentAnswers } from "./unsent-answers.ts";
 import type { ResolvedServeOptions } from "../serve-options.ts";
 import { declineUpgrade, isWebSocket, WebSockets } from "./web-socket.ts";
+import { withFaultBarrier } from "./fault-barrier.ts";
 
 const TEXT = { "content-type": "text/plain; charset=utf-8", "x-content-type-options": "nosniff" };
 
@@ -105,17 +106,18 @@ export class HttpFront {
     if (socket.destroyed) return stopParsing(socket);
     if (this.#strangers.isAskedToLeave(callPeerOf(socket))) response.setHeader("connection", "close");
     let pipeline = this.#pipelines.get(socket);
-    if (pipeline === undefined) this.#pipelines.set(socket, (pipeline = new Pipeline(socket, this.#pipelined)));
-    pipeline.add(response, () => {
+    if (pipeline === undefined) this.#pipelines.set(socket, (pipeline = new Pipeline(socket, this.#pipelined, this.#onFault)));
+    const run = (): void => {
       this.#admit(request, response, (ticket, isRejected) => {
-        const memory = { bodies: this.#bodies, answers: this.#answersOf(ticket), ticket, isRejected };
+        const memory = { bodies: this.#bodies, answers: this.#answersOf(ticket), ticket, isRejected, onFault: this.#onFault };
         collectHttp1(request, response, memory, (call, isDenied) => {
           this.#underWay.add(response);
           response.once("close", () => this.#underWay.delete(response));
           this.#handle(call, ticket, isDenied);
         });
       });
-    });
+    };
+    pipeline.add(response, withFaultBarrier(socket, this.#onFault, run));
   }
 
   /** Calls `serve` after admission, with a ticket if the request is unauthenticated. The ticket lasts until `ending` closes. */
@@ -150,9 +152,11 @@ export class HttpFront {
     ticket.charge(
       request.rawHeaders.reduce((bytes, text) => bytes + HEADER_BYTES + text.length, TICKET_REQUEST_BYTES + headers.path.length),
     );
-    void ticket.verdict.then((verdict) => {
-      if (!socket.destroyed) serve(verdict === "authenticated" ? undefined : ticket, verdict === "rejected");
-    });
+    void ticket.verdict.then(
+      withFaultBarrier(socket, this.#onFault, (verdict) => {
+        if (!socket.destroyed) serve(verdict === "authenticated" ? undefined : ticket, verdict === "rejected");
+      }),
+    );
   }
 
   #answersOf(ticket: Ticket | undefined): UnsentAnswers {
@@ -204,10 +208,13 @@ export class HttpFront {
     if (refusal !== undefined) return call.respond(refusal.status, TEXT, `${refusal.reason}\n`);
     const gateway = this.#gateway?.has(call.path) === true ? this.#gateway : undefined;
     if (isDenied) return (gateway === undefined ? respondError : rejectGatewayCall)(call, ticket!.deny());
-    (gateway?.handle(call, ticket) ?? this.#routes.answer(call)).catch((error: unknown) => {
-      // The path may contain a key, which must not be logged.
-      if (!EngineError.is(error) && !RpcError.is(error)) this.#onFault(error, call.path.split("/", 2).join("/"));
-      respondError(call, error);
-    });
+    (gateway?.handle(call, ticket) ?? this.#routes.answer(call))
+      .catch((error: unknown) => {
+        // The path may contain a key, which must not be logged.
+        if (!EngineError.is(error) && !RpcError.is(error)) this.#onFault(error, call.path.split("/", 2).join("/"));
+        respondError(call, error);
+      })
+      // The route may have failed after it began its response.
+      .catch(() => call.abort());
   }
 }

@@ -5,7 +5,9 @@
  */
 import type { ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import { assert } from "../../core/assert.ts";
 import type { BodyBudget } from "./body-budget.ts";
+import { withFaultBarrier } from "./fault-barrier.ts";
 
 /** Maximum number of concurrent requests per connection. */
 const RUNNING_MAX = 64;
@@ -21,26 +23,29 @@ const WAITING_MS_MAX = 60_000;
 export class Pipeline {
   readonly #socket: Socket;
   readonly #bodies: BodyBudget;
+  readonly #onResponseEnd: () => void;
   /** Responses that have not been fully sent. */
   readonly #running = new Set<ServerResponse>();
   #waiting: { readonly response: ServerResponse; readonly run: () => void }[] = [];
   #timer: NodeJS.Timeout | undefined;
 
   /** Queued requests are charged to `bodies`. */
-  constructor(socket: Socket, bodies: BodyBudget) {
+  constructor(socket: Socket, bodies: BodyBudget, onFault: (error: unknown, path: string) => void) {
     this.#socket = socket;
     this.#bodies = bodies;
+    this.#onResponseEnd = withFaultBarrier(socket, onFault, () => this.#continue());
     // Each running call may listen for the connection to close.
     socket.setMaxListeners(socket.getMaxListeners() + RUNNING_MAX);
     // Reading a running request's body makes node:http resume the connection.
     socket.on("resume", () => {
       if (this.#waiting.length > 0) socket.pause();
     });
-    socket.once("close", () => {
+    const onClose = (): void => {
       clearTimeout(this.#timer);
-      for (const _ of this.#waiting.splice(0)) bodies.giveBack(WAITING_BYTES);
       setImmediate(() => this.#tellOthers());
-    });
+      for (const _ of this.#waiting.splice(0)) bodies.giveBack(WAITING_BYTES);
+    };
+    socket.once("close", withFaultBarrier(socket, onFault, onClose));
   }
 
   /**
@@ -62,10 +67,11 @@ export class Pipeline {
   }
 
   #run(response: ServerResponse, run: () => void): void {
+    assert(this.#running.size < RUNNING_MAX, "a connection runs a bounded number of requests");
     this.#running.add(response);
     response.once("close", () => {
       this.#running.delete(response);
-      this.#continue();
+      this.#onResponseEnd();
     });
     run();
   }

@@ -24,7 +24,12 @@ export class UnsentAnswer {
 
   /** Must be called when bytes have been sent or discarded. */
   taken(bytes: number = this.bytes): void {
-    this.#all.change(this, -Math.min(bytes, this.bytes));
+    try {
+      this.#all.change(this, -Math.min(bytes, this.bytes));
+    } catch {
+      // The callers are socket callbacks, in which a failed assertion would crash the process.
+      this.cut();
+    }
   }
 }
 

@@ -182,6 +182,10 @@ export class WebSocketCall extends Http1Head implements HttpCall {
     this.#webSocket.close(CLOSE_NORMAL);
   }
 
+  abort(): void {
+    this.#webSocket.terminate();
+  }
+
   onGone(callback: () => void): void {
     this.#webSocket.once("close", callback);
   }
