@@ -1,6 +1,9 @@
 /** The validated settings that embedded and remote clients have in common. */
 import type { Consistency } from "../node/context/boundary.ts";
 
+/** Default deadline of a call, long enough for a leader election and a retry. */
+export const CALL_TIMEOUT_MS_DEFAULT = 5_000;
+
 export interface LogRecord {
   readonly level: "debug" | "info" | "warn" | "error";
   readonly message: string;

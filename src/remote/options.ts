@@ -3,10 +3,15 @@ import { TOKEN_LENGTH_MAX } from "../api/refused-logins.ts";
 import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, describeValue } from "../client/checks.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
-import type { LogRecord } from "../client/settings.ts";
+import { type LogRecord, CALL_TIMEOUT_MS_DEFAULT } from "../client/settings.ts";
 import { invalidArgument, messageOf } from "../errors.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { parseEndpoint } from "../rpc/grpc/address.ts";
+
+/** Default timeout for connecting to one member, short enough to try another within the deadline of a call. */
+const REMOTE_CONNECT_TIMEOUT_MS_DEFAULT = 2_000;
+/** Default time after which a silent member is presumed dead and the client fails over. */
+const REMOTE_SILENCE_MS_DEFAULT = 5_000;
 
 /** The client that connect() returns. */
 export interface RemoteClient extends Client {
@@ -117,7 +122,13 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
   const options: Partial<ConnectOptions> = typeof given === "string" ? { endpoints: [given] } : (given ?? {});
   checkOptions(options, KNOWN, "options");
   const { endpoints, tls, auth, protocol = "auto", consistency = "linearizable", thread = "worker", log } = options;
-  const { connectTimeoutMs = 2_000, timeoutMs = 5_000, silenceMsMax = 5_000, waitForServerMs = 0, signal } = options;
+  const {
+    connectTimeoutMs = REMOTE_CONNECT_TIMEOUT_MS_DEFAULT,
+    timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
+    silenceMsMax = REMOTE_SILENCE_MS_DEFAULT,
+    waitForServerMs = 0,
+    signal,
+  } = options;
   if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > ENDPOINTS_MAX)
     throw invalidArgument("endpoints", `it must be a list of 1 to ${ENDPOINTS_MAX} addresses, not ${describeValue(endpoints)}`);
   checkChoice(protocol, "protocol", ["auto", "etcd"]);

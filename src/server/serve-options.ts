@@ -10,8 +10,18 @@ import { invalidArgument, messageOf } from "../errors.ts";
 import { certificateRules, type CertificateRules } from "../host/certificate-rules.ts";
 import { TIMER_MS_MAX } from "../host/clock.ts";
 import { usableMemory } from "../host/node-memory.ts";
+import { HTTP2_LIMITS } from "../rpc/index.ts";
 import { checkAdvertised } from "./advertised.ts";
 import { isLocal, parsePlace, type ListenPlace } from "./listen-addresses.ts";
+
+/** Largest `requestBytesMax`. A request is buffered completely before it is decoded. */
+const SERVER_REQUEST_BYTES_CEILING: number = 64 << 20;
+/** Default maximum number of client connections, each of which holds a file descriptor and buffers. */
+const SERVER_CONNECTIONS_DEFAULT = 20_000;
+/** Largest `connectionsMax`, about the most file descriptors that Linux allows a process by default. */
+const SERVER_CONNECTIONS_CEILING = 1_000_000;
+/** Default maximum number of streams per connection. A client multiplexes all its calls on one connection. */
+const SERVER_STREAMS_DEFAULT = 10_000;
 
 /** A server's TLS configuration. */
 export interface ServerTlsOptions {
@@ -237,12 +247,13 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
     certificate,
     auth: resolveLoginOptions(options.auth),
     http: http === false ? undefined : { allowedHosts, allowedOrigins, gateway, metrics },
-    requestBytesMax: count(options.requestBytesMax, "requestBytesMax", WIRE_REQUEST_BYTES_MAX, 64 << 20),
-    connectionsMax: count(options.connectionsMax, "connectionsMax", 20_000, 1_000_000),
-    concurrentStreamsMax: count(options.concurrentStreamsMax, "concurrentStreamsMax", 10_000, STREAMS_CEILING),
+    requestBytesMax: count(options.requestBytesMax, "requestBytesMax", WIRE_REQUEST_BYTES_MAX, SERVER_REQUEST_BYTES_CEILING),
+    connectionsMax: count(options.connectionsMax, "connectionsMax", SERVER_CONNECTIONS_DEFAULT, SERVER_CONNECTIONS_CEILING),
+    concurrentStreamsMax: count(options.concurrentStreamsMax, "concurrentStreamsMax", SERVER_STREAMS_DEFAULT, STREAMS_CEILING),
     watchProgressNotifyMs: count(options.watchProgressNotifyMs, "watchProgressNotifyMs", WATCH_PROGRESS_NOTIFY_MS, TIMER_MS_MAX),
-    keepaliveMs: options.keepaliveMs === 0 ? 0 : count(options.keepaliveMs, "keepaliveMs", 60_000, TIMER_MS_MAX),
-    keepaliveTimeoutMs: count(options.keepaliveTimeoutMs, "keepaliveTimeoutMs", 20_000, TIMER_MS_MAX),
+    keepaliveMs:
+      options.keepaliveMs === 0 ? 0 : count(options.keepaliveMs, "keepaliveMs", HTTP2_LIMITS.keepaliveTimeMs, TIMER_MS_MAX),
+    keepaliveTimeoutMs: count(options.keepaliveTimeoutMs, "keepaliveTimeoutMs", HTTP2_LIMITS.keepaliveTimeoutMs, TIMER_MS_MAX),
     frontEnds: count(options.frontEnds, "frontEnds", Math.min(defaultFrontEnds(), memory.frontEndsMax), FRONT_ENDS_MAX),
     requestsBytesMax: memory.clientRequestsBytesMax,
     answersBytesMax: memory.clientAnswersBytesMax,

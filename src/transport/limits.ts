@@ -1,4 +1,10 @@
 /** Transport limits and timeouts. Unset ones default to TRANSPORT_LIMITS. */
+
+/**
+ * Backoff after a peer was rejected. The node remembers a rejection for longer, so that it does not
+ * lapse between attempts.
+ */
+export const REJECTED_PEER_BACKOFF_MS = 5_000;
 export interface TransportLimits {
   /** Maximum frame body size. A larger frame is not sent, and receiving one closes the connection. */
   readonly frameBytesMax: number;
@@ -65,7 +71,7 @@ export const TRANSPORT_LIMITS: TransportLimits = {
   acceptedMax: 256,
   backoffMinMs: 50,
   backoffMaxMs: 2000,
-  backoffRefusedMs: 5000,
+  backoffRefusedMs: REJECTED_PEER_BACKOFF_MS,
   beatMs: 2000,
   beatsSilentMax: 5,
   beatsSilentSnapshotMax: 15,

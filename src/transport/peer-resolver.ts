@@ -14,6 +14,11 @@ import { isIP } from "node:net";
 import type { Clock, Timer } from "../host/clock.ts";
 import { nextBackoff } from "../host/backoff.ts";
 
+/** Timeout of one DNS query. A failed lookup is retried with backoff. */
+const PEER_DNS_TIMEOUT_MS = 2_000;
+/** Queries per name server, so that one lost packet does not fail a lookup. */
+const PEER_DNS_TRIES = 2;
+
 /** Queries DNS, and calls back with the addresses or the reason why there are none. */
 export type AskNameServer = (name: string, answer: (addresses: readonly string[], problem: string | undefined) => void) => void;
 
@@ -185,7 +190,7 @@ export class PeerResolver {
 
 /** Each query uses a new resolver, so that changes to the machine's name servers take effect. */
 function askCares(name: string, answer: (addresses: readonly string[], problem: string | undefined) => void): void {
-  const resolver = new Resolver({ timeout: 2000, tries: 2 });
+  const resolver = new Resolver({ timeout: PEER_DNS_TIMEOUT_MS, tries: PEER_DNS_TRIES });
   const found: string[] = [];
   let problem: string | undefined;
   let open = 2;

@@ -11,11 +11,14 @@ import { NO_ID, type MessageName, type ProtoMessage } from "../schema/messages.t
 import type { ServiceName } from "../schema/services.ts";
 import type { SERVICES } from "../schema/tables.ts";
 import { peerAddressOf } from "../services/cluster.ts";
-import { READ_KEYS_MAX } from "../services/d-engine-client.ts";
+import { READ_KEYS_MAX } from "../codec/request-limits.ts";
 import { checkPutRequest, checkRangeRequest } from "../services/kv-requests.ts";
 import { candidatesOf } from "../services/lock-queue.ts";
 import { txnCommand } from "../services/txn.ts";
 import type { Judging, Rule } from "./rule.ts";
+
+/** How long a connect() stream stays open after it loses its permission, so that responses to in-flight writes arrive. */
+const REMOTE_STREAM_AUTH_GRACE_MS = 800;
 
 type RuleOf<Row> = Row extends readonly [infer Kind, infer Request extends MessageName, unknown]
   ? Rule<Kind extends "bidi" ? unknown : ProtoMessage<Request>>
@@ -184,7 +187,7 @@ export const RULES: Rules = {
   "d_engine.remote.Remote": {
     // Each request on the stream is authorized by client/auth/call-needs.ts. The grace period lets
     // the client receive responses to in-flight writes, such as the one that enabled auth.
-    Calls: { ...anyUser("held"), graceMs: 800 },
+    Calls: { ...anyUser("held"), graceMs: REMOTE_STREAM_AUTH_GRACE_MS },
     History: {
       judging: "read",
       isOperation: ({ from_revision: from }) => from === 0,

@@ -10,6 +10,7 @@ import type { CallId, FromNode, MembersState, NodeStatus } from "../../node/cont
 import { bytesOfAnswer, isHeldCall, type AnsweredCall } from "../../node/context/call-table.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import { assert } from "../../core/assert.ts";
+import { RETRY_AFTER_CALLS_MS, RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
 import type { MessageInit } from "../schema/messages.ts";
 import { checkedCall, checkedWatch, type RemoteRequest } from "./checked-requests.ts";
 import {
@@ -197,7 +198,7 @@ export class ServedStream implements WatchOutlet {
     // exhausted.
     const bytes = reserveOf(call) === RESERVE.none ? CALL_BYTES + askedBytes : 0;
     if (this.#calls.size >= RELAYED_MAX || !this.#options.room.reserveFairly(bytes)) {
-      const details = { limit: "remoteCalls", max: RELAYED_MAX, retryAfterMs: 50 };
+      const details = { limit: "remoteCalls", max: RELAYED_MAX, retryAfterMs: RETRY_AFTER_CALLS_MS };
       throw new EngineError("OVERLOADED", "too many calls of remote clients are under way on this member", details);
     }
     const relayed = { call, bytes, id: 0, isPutOff: false, resultBytes: 0 };
@@ -217,7 +218,7 @@ export class ServedStream implements WatchOutlet {
     this.#passWrites();
     if (!this.#waitingWrites.has(relayed) || writes.queued.freeBytes >= 0) return;
     this.#cancel(relayed.call.call);
-    const details = { limit: "pendingBytes", max: writes.queued.bytesMax, retryAfterMs: 100 };
+    const details = { limit: "pendingBytes", max: writes.queued.bytesMax, retryAfterMs: RETRY_AFTER_QUEUE_MS };
     throw new EngineError("OVERLOADED", `more than ${details.max} bytes of writes are waiting: nothing was changed`, details);
   }
 

@@ -17,6 +17,7 @@ import type { ProtoMessage, MessageInit } from "../schema/messages.ts";
 import { PROTO_ENUMS } from "../schema/tables.ts";
 import type { ServiceContext } from "../service-context.ts";
 import { encodeProto } from "../codec/message-codec.ts";
+import { READ_KEYS_MAX } from "../codec/request-limits.ts";
 import { memberOf } from "./cluster.ts";
 import { longMessage } from "./long-range.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
@@ -36,8 +37,6 @@ const LEARNER = 4;
 const PROGRESS_MS = 30_000;
 /** Suggested retry delay after a timeout or when there is no leader. */
 const RETRY_MS = 100;
-/** Maximum number of keys in one read. */
-export const READ_KEYS_MAX = 65_536;
 const SLASH = 0x2f;
 
 /** Returns the handlers of the client service. */

@@ -6,6 +6,9 @@ import { table } from "../output.ts";
 import type { CertificateDirectory, Issued } from "../certificates/certificate-directory.ts";
 import { parseAddress } from "../../host/address.ts";
 
+/** Maximum validity of a generated certificate: ten years, beyond which a value is probably a typo. */
+const CERTIFICATE_DAYS_MAX = 3_650;
+
 const DAY_MS = 86_400_000;
 const LIFE_DAYS = 365;
 const DIRECTORY = "certs";
@@ -33,7 +36,7 @@ async function openDirectory(line: CommandLine): Promise<CertificateDirectory> {
 
 function lifeMs(line: CommandLine): number {
   const days = line.number("days") ?? LIFE_DAYS;
-  if (days < 1 || days > 3650) throw usageError("--days must be from 1 to 3650");
+  if (days < 1 || days > CERTIFICATE_DAYS_MAX) throw usageError(`--days must be from 1 to ${CERTIFICATE_DAYS_MAX}`);
   return days * DAY_MS;
 }
 

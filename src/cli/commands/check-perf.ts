@@ -7,6 +7,11 @@ import { prefixRangeEnd } from "../key-range.ts";
 import { pause } from "../pause.ts";
 import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
 
+/** Maximum duration of a performance check, which keeps every latency sample in memory. */
+const CHECK_PERF_SECONDS_MAX = 3_600;
+/** Maximum concurrency of a performance check. More would measure queueing in the CLI. */
+const CHECK_PERF_CLIENTS_MAX = 10_000;
+
 const VALUE_BYTES = 256;
 const BAR = 30;
 /**
@@ -37,8 +42,10 @@ export const checkPerf: ProgramCommand = {
   run: async (line, world) => {
     const seconds = line.number("seconds") ?? 5;
     const clients = line.number("clients") ?? 50;
-    if (seconds < 1 || seconds > 3600) throw usageError("--seconds must be from 1 to 3600");
-    if (clients < 1 || clients > 10_000) throw usageError("--clients must be from 1 to 10000");
+    if (seconds < 1 || seconds > CHECK_PERF_SECONDS_MAX)
+      throw usageError(`--seconds must be from 1 to ${CHECK_PERF_SECONDS_MAX}`);
+    if (clients < 1 || clients > CHECK_PERF_CLIENTS_MAX)
+      throw usageError(`--clients must be from 1 to ${CHECK_PERF_CLIENTS_MAX}`);
     const prefix = encodeText(line.text("prefix") ?? "d-engine/check-perf/");
     if (prefix.length === 0) throw usageError("an empty prefix is every key, and they are deleted at the end");
     return withRemote(line, world, async (remote) => {

@@ -12,6 +12,7 @@ import { ResultReader } from "../../core/kv/results/result.ts";
 import { FEATURE_LEVEL } from "../../core/levels.ts";
 import { fromWire } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/index.ts";
+import { USER_LEASES_MAX, USER_SESSIONS_MAX, USER_SCANS_MAX } from "../../core/kv/limits.ts";
 import type { CommandLine, OptionSpec, WordSpec } from "../command-line.ts";
 import { printAnswer, type ProgramCommand, type World } from "../command.ts";
 import { EXIT, ExitError, usageError } from "../exit.ts";
@@ -27,9 +28,19 @@ const LIMIT_OPTIONS: readonly OptionSpec[] = [
   { name: "keys", kind: "number", value: "N", help: "Maximum number of keys" },
   { name: "watches", kind: "number", value: "N", help: "Maximum number of watches per member" },
   { name: "operations", kind: "number", value: "N", help: "Maximum operations per second per member" },
-  { name: "leases", kind: "number", value: "N", help: "Allows a user this many leases (default: 250000)" },
-  { name: "sessions", kind: "number", value: "N", help: "Allows a user this many sessions of connect() (default: 1024)" },
-  { name: "scans", kind: "number", value: "N", help: "Allows a user this many open scans on each member (default: 2500)" },
+  { name: "leases", kind: "number", value: "N", help: `Allows a user this many leases (default: ${USER_LEASES_MAX})` },
+  {
+    name: "sessions",
+    kind: "number",
+    value: "N",
+    help: `Allows a user this many sessions of connect() (default: ${USER_SESSIONS_MAX})`,
+  },
+  {
+    name: "scans",
+    kind: "number",
+    value: "N",
+    help: `Allows a user this many open scans on each member (default: ${USER_SCANS_MAX})`,
+  },
 ];
 /** Extra time for the response to arrive. The member itself responds within the call's timeout. */
 const GRACE_MS = 500;

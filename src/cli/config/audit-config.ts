@@ -1,5 +1,6 @@
 /** Maps settings to the `audit` option of Engine.open. */
 import type { AuditOptions, AuditRule } from "../../index.ts";
+import { AUDIT_BUFFER_BYTES_MIN, AUDIT_BUFFER_BYTES_MAX } from "../../client/audit/audit-options.ts";
 import { usageError } from "../exit.ts";
 import type { SettingsReader } from "./settings-reader.ts";
 
@@ -15,7 +16,7 @@ const LISTS: ReadonlyMap<string, keyof AuditRule> = new Map([
 export function auditOf(settings: SettingsReader): AuditOptions | undefined {
   const to = settings.text("audit-log");
   const omit = settings.list("audit-omit")?.map(ruleOf);
-  const bufferBytesMax = settings.number("audit-buffer-bytes", { min: 64 << 10, max: 256 << 20 });
+  const bufferBytesMax = settings.number("audit-buffer-bytes", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
   const refusalsPerSecondMax = settings.number("audit-refusals-per-second", { min: 1 });
   if (to !== undefined) return { to, omit, bufferBytesMax, refusalsPerSecondMax };
   // Otherwise an operator could assume that audit logging is on.

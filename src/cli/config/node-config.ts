@@ -1,7 +1,7 @@
 /** Maps settings to the options of Engine.open and serve(). */
 import path from "node:path";
 import { COMMAND_BYTES_MAX, DATA_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limits.ts";
-import type { EngineOptions, HistoryOptions } from "../../client/options/engine-options.ts";
+import { type EngineOptions, type HistoryOptions, HISTORY_REVISIONS_MIN } from "../../client/options/engine-options.ts";
 import { WATCHERS_CEILING } from "../../client/options/memory-bounds.ts";
 import type { ServeOptions } from "../../server/index.ts";
 import { TIMER_MS_MAX } from "../../host/clock.ts";
@@ -140,7 +140,11 @@ function historyOf(settings: SettingsReader): HistoryOptions | "forever" | undef
       throw usageError(`auto-compaction-retention needs a count of revisions, not ${JSON.stringify(retention)}`);
     const revisions = Number(retention);
     if (!Number.isSafeInteger(revisions)) throw usageError(`auto-compaction-retention ${retention} is too large`);
-    return { ms: Number.POSITIVE_INFINITY, revisionsMin: Math.min(revisions, 10_000), revisionsMax: revisions };
+    return {
+      ms: Number.POSITIVE_INFINITY,
+      revisionsMin: Math.min(revisions, HISTORY_REVISIONS_MIN),
+      revisionsMax: revisions,
+    };
   }
   const ms = /^\d+$/.test(retention) ? Number(retention) * HOUR_MS : durationMs(retention, "auto-compaction-retention");
   return { ms };

@@ -7,6 +7,9 @@
  * effect are accepted with a log message (`without`). Flags are rejected (`isStrict`) if the
  * operator would be relying on behavior that this server lacks.
  */
+import { AUDIT_BUFFER_BYTES_DEFAULT, AUDIT_DENIALS_PER_SECOND_DEFAULT } from "../../client/audit/audit-options.ts";
+import { TXN_OPS_CEILING } from "../../core/kv/limits.ts";
+import { STREAMS_CEILING } from "../../server/serve-options.ts";
 import type { OptionKind } from "../command-line.ts";
 
 /**
@@ -185,7 +188,7 @@ const ACTING: readonly Setting[] = [
     name: "max-txn-ops",
     kind: "number",
     value: "COUNT",
-    help: "Maximum number of operations in a transaction, up to 10000",
+    help: `Maximum number of operations in a transaction, up to ${TXN_OPS_CEILING}`,
     otherwise: 128,
   },
   {
@@ -376,7 +379,7 @@ const ACTING: readonly Setting[] = [
     name: "max-concurrent-streams",
     kind: "number",
     value: "COUNT",
-    help: "Maximum number of concurrent streams per connection, up to 1000000",
+    help: `Maximum number of concurrent streams per connection, up to ${STREAMS_CEILING}`,
     otherwise: 10_000,
   },
   {
@@ -474,13 +477,13 @@ const ACTING: readonly Setting[] = [
     name: "audit-buffer-bytes",
     kind: "number",
     value: "BYTES",
-    help: "Size of the audit log's write buffer. Lines that do not fit are dropped and counted. Default: 4 MiB",
+    help: `Size of the audit log's write buffer. Lines that do not fit are dropped and counted. Default: ${AUDIT_BUFFER_BYTES_DEFAULT >> 20} MiB`,
   },
   {
     name: "audit-refusals-per-second",
     kind: "number",
     value: "COUNT",
-    help: "Maximum audit lines per second for denied requests, per server thread. Default: 1000",
+    help: `Maximum audit lines per second for denied requests, per server thread. Default: ${AUDIT_DENIALS_PER_SECOND_DEFAULT}`,
   },
   {
     name: "wait-for-dir",

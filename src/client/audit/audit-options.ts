@@ -4,6 +4,15 @@ import { invalidArgument } from "../../errors.ts";
 import { STANDARD_OUTPUT } from "../../host/node-line-output.ts";
 import { checkChoice, checkNumber, checkOptions, describeValue } from "../checks.ts";
 
+/** Default size of the audit buffer, which absorbs a short stall of the destination. */
+export const AUDIT_BUFFER_BYTES_DEFAULT: number = 4 << 20;
+/** Smallest audit buffer. A smaller one would drop lines during ordinary bursts. */
+export const AUDIT_BUFFER_BYTES_MIN: number = 64 << 10;
+/** Largest audit buffer, which bounds the memory that a stalled destination can hold. */
+export const AUDIT_BUFFER_BYTES_MAX: number = 256 << 20;
+/** Default rate of lines for denied requests, so that an unauthenticated client cannot quickly fill the disk. */
+export const AUDIT_DENIALS_PER_SECOND_DEFAULT = 1_000;
+
 /**
  * The outcome of a call:
  *
@@ -55,12 +64,17 @@ const RULES_MAX = 100;
 export function resolveAudit(options: AuditOptions | undefined): AuditSettings | undefined {
   if (options === undefined) return undefined;
   checkOptions(options, KNOWN, "audit");
-  const { to, omit = [], bufferBytesMax = 4 << 20, refusalsPerSecondMax = 1_000 } = options;
+  const {
+    to,
+    omit = [],
+    bufferBytesMax = AUDIT_BUFFER_BYTES_DEFAULT,
+    refusalsPerSecondMax = AUDIT_DENIALS_PER_SECOND_DEFAULT,
+  } = options;
   if (typeof to !== "string" || to === "")
     throw invalidArgument("audit.to", `it must be a path or "${STANDARD_OUTPUT}", not ${describeValue(to)}`);
   if (!Array.isArray(omit) || omit.length > RULES_MAX)
     throw invalidArgument("audit.omit", `it must be a list of at most ${RULES_MAX} rules`);
-  checkNumber(bufferBytesMax, "audit.bufferBytesMax", { min: 64 << 10, max: 256 << 20 });
+  checkNumber(bufferBytesMax, "audit.bufferBytesMax", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
   checkNumber(refusalsPerSecondMax, "audit.refusalsPerSecondMax", { min: 1 });
   return { to: to === STANDARD_OUTPUT ? to : resolve(to), omit: omit.map(checkedRule), bufferBytesMax, refusalsPerSecondMax };
 }

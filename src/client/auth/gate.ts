@@ -18,6 +18,7 @@ import { isJudged, judge, NEEDS_ADMIN, type Need } from "../../core/kv/accounts/
 import { EngineError } from "../../errors.ts";
 import type { AccountsDoubt, AccountsNews, CallId, ToNode } from "../../node/context/boundary.ts";
 import { assert } from "../../core/assert.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
 import { denialError } from "../calls/account-errors.ts";
 import type { EngineContext } from "../calls/call-context.ts";
 import { copyOf } from "../calls/calls.ts";
@@ -190,7 +191,7 @@ export class Gate {
     const kind = caller === undefined ? "logins" : this.isAdmin(caller) ? "admins" : caller.user === "" ? "strangers" : "users";
     const max = WAITING_MAX[kind];
     if (this.#waiting[kind] >= max) {
-      const details = { limit: "judgedCalls", max, retryAfterMs: 100 };
+      const details = { limit: "judgedCalls", max, retryAfterMs: RETRY_AFTER_QUEUE_MS };
       throw new EngineError("OVERLOADED", `${max} calls already wait until their rights are known`, details);
     }
     this.#waiting[kind]++;

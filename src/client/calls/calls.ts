@@ -3,6 +3,7 @@
  * one batch and all single-key reads another; other calls are sent individually. Each batch gets
  * one response. Every promise settles exactly once, whatever the node does.
  */
+import { RETRY_AFTER_CALLS_MS } from "../../host/backoff.ts";
 import { failure } from "../caller-stack.ts";
 import { refusalError } from "./refusal-errors.ts";
 import { ANSWER_BYTES_MAX, COMMANDS_MAX } from "../../core/kv/limits.ts";
@@ -341,7 +342,7 @@ export class Calls extends CallSender {
       throw new EngineError("OVERLOADED", `${pendingCallsMax} calls are waiting for answers already`, {
         limit: "pendingCallsMax",
         max: pendingCallsMax,
-        retryAfterMs: 50,
+        retryAfterMs: RETRY_AFTER_CALLS_MS,
       });
     }
   }

@@ -3,6 +3,7 @@ import { userQuotaError } from "../../node/context/user-quota-error.ts";
 import { ANSWER_BYTES_MAX } from "../../core/kv/limits.ts";
 import { CommandError, type Refusal } from "../../core/kv/refusals.ts";
 import { EngineError, invalidArgument, invalidValue, noSpace } from "../../errors.ts";
+import { RETRY_AFTER_QUEUE_MS, RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import { sessionError } from "./session-errors.ts";
 import { accountError, isAccountRefusal } from "./account-errors.ts";
 import { limitError } from "./limit-errors.ts";
@@ -58,7 +59,11 @@ export function refusalError(refusal: Refusal): EngineError {
     case "leaseExists":
       return new EngineError("ALREADY_EXISTS", `there is a lease ${lease} already`, { what: "lease", id: lease ?? "" });
     case "leasesMax":
-      return new EngineError("OVERLOADED", `there are ${max} leases already`, { limit: "leasesMax", max, retryAfterMs: 1_000 });
+      return new EngineError("OVERLOADED", `there are ${max} leases already`, {
+        limit: "leasesMax",
+        max,
+        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
+      });
     case "userLeasesMax":
       return userQuotaError("leases", max);
     case "userSessionsMax":
@@ -78,7 +83,7 @@ export function refusalError(refusal: Refusal): EngineError {
         {
           limit: "keptBytes",
           max,
-          retryAfterMs: 100,
+          retryAfterMs: RETRY_AFTER_QUEUE_MS,
         },
       );
     case "keyNotFound":

@@ -1,6 +1,7 @@
 /** Errors for commands rejected because of their session. */
 import { ANSWER_BYTES_KEPT_MAX } from "../../core/kv/limits.ts";
 import { EngineError } from "../../errors.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 
 export function sessionError(
   code: "sessionGone" | "sessionWindow" | "answerNotKept" | "sessionsMax" | "sessionSlotsMax",
@@ -23,7 +24,7 @@ export function sessionError(
       return new EngineError("OVERLOADED", `the sessions there are have used up ${code}, ${max}`, {
         limit: code,
         max,
-        retryAfterMs: 1_000,
+        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
       });
   }
 }

@@ -4,6 +4,7 @@ import { unpackLeaseKeys } from "../../core/kv/reads/lease-reads.ts";
 import { EngineError, invalidArgument, namingLimit } from "../../errors.ts";
 import { randomLeaseId, type Random } from "../../host/random.ts";
 import { HeldSlot, momentOf, type Moment } from "../../node/data/lease-deadline.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import { checkFlag, checkNumber, checkOptions } from "../checks.ts";
 import { leaseIdOf } from "../calls/arguments.ts";
 import { CALL_OPTIONS, type SenderContext } from "../calls/call-context.ts";
@@ -54,7 +55,7 @@ export class LocalLeases implements Leases {
       throw new EngineError("OVERLOADED", `this engine keeps ${KEPT_LEASES_MAX} leases already`, {
         limit: "keptLeases",
         max: KEPT_LEASES_MAX,
-        retryAfterMs: 1_000,
+        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
       });
     }
     const timeoutMs = this.#context.timeout(options.timeoutMs, signal);

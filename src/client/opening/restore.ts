@@ -15,6 +15,7 @@ import { createNodeRandom } from "../../host/node-random.ts";
 import { loadBackup, writeRestoredMember, type Beginning, type LoadedBackup } from "../../node/members/restored-member.ts";
 import { SURVIVOR_STEP } from "../../node/survivor.ts";
 import { openDiskStorage } from "../../storage/thread/disk-storage.ts";
+import { MEMBER_NAME_LENGTH_MAX } from "../../core/raft/configuration-codec.ts";
 import { checkNumber, checkOptions, checkSignal } from "../checks.ts";
 import { checkBootstrap, checkName } from "../options/bootstrap.ts";
 import { forgetAbort, onAbortOf } from "../calls/abort-listeners.ts";
@@ -134,7 +135,14 @@ function checkRestore(options: RestoreOptions): CheckedRestore {
   if (bootstrap !== undefined)
     checkBootstrap(bootstrap, { name, peer: { listen: address, advertise: address, isAdvertised: true, tls: undefined } });
   checkNew(directory);
-  return { from, name: name ?? (hostname().slice(0, 255) || "node"), bootstrap, directory, bumpRevision, signal };
+  return {
+    from,
+    name: name ?? (hostname().slice(0, MEMBER_NAME_LENGTH_MAX) || "node"),
+    bootstrap,
+    directory,
+    bumpRevision,
+    signal,
+  };
 }
 
 interface NewMember extends Pick<CheckedRestore, "name" | "bootstrap" | "bumpRevision" | "signal"> {

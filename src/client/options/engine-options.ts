@@ -4,7 +4,7 @@ import { existsSync, readFileSync, statSync, type Stats } from "node:fs";
 import { hostname } from "node:os";
 import { resolve } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
-import { DATA_BYTES_MAX, KEYS_MAX, REQUEST_BYTES_MAX, TXN_OPS_CEILING } from "../../core/kv/limits.ts";
+import { DATA_BYTES_MAX, KEYS_MAX, REQUEST_BYTES_MAX, TXN_OPS_CEILING, COMMAND_BYTES_MAX } from "../../core/kv/limits.ts";
 import { TXN_OPS_MAX } from "../../core/kv/commands/txn-command.ts";
 import { invalidArgument } from "../../errors.ts";
 import { usableMemory } from "../../host/node-memory.ts";
@@ -29,7 +29,27 @@ import {
   PENDING_CALLS_MAX,
   SCAN_PAGE_BYTES,
   type ClientSettings,
+  CALL_TIMEOUT_MS_DEFAULT,
 } from "../settings.ts";
+
+/** Default election timeout, as in etcd. */
+const ELECTION_TIMEOUT_MS_DEFAULT = 1_000;
+/** Shortest election timeout. Timers are not precise enough for less. */
+const ELECTION_TIMEOUT_MS_MIN = 10;
+/** Longest election timeout. A larger value is probably in the wrong unit. */
+const ELECTION_TIMEOUT_MS_MAX = 600_000;
+/** Default heartbeat interval, as in etcd. */
+const HEARTBEAT_MS_DEFAULT = 100;
+/** Longest heartbeat interval. A larger value is probably in the wrong unit. */
+const HEARTBEAT_MS_MAX = 60_000;
+/** Upper limit of `waitForDirMs` and `closeTimeoutMs`, so that opening and closing always end. */
+const OPEN_CLOSE_WAIT_MS_MAX = 3_600_000;
+/** Smallest `limits.requestBytesMax`. Ordinary requests would not fit in less. */
+const REQUEST_BYTES_LIMIT_MIN = 1_024;
+/** Largest `limits.pendingCallsMax`. Each pending call holds memory. */
+const PENDING_CALLS_CEILING = 10_000_000;
+/** Shortest delay before an automatic membership change, so that a brief outage does not trigger one. */
+const PEER_AUTOPILOT_DELAY_MS_MIN = 1_000;
 
 export interface PeerOptions {
   /**
@@ -247,7 +267,7 @@ const FINISH_UPGRADE_AFTER_MS = 86_400_000;
 const LOG_SEGMENT_BYTES = 64 << 20;
 /** Defaults for `history`. */
 const HISTORY_MS = 3_600_000;
-const HISTORY_REVISIONS_MIN = 10_000;
+export const HISTORY_REVISIONS_MIN = 10_000;
 const HISTORY_REVISIONS_MAX = 1_000_000;
 /** Defaults for `peer.replaceAfterMs` and `peer.removeAfterMs`. */
 const REPLACE_AFTER_MS = 600_000;
@@ -291,7 +311,12 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   const { name, consistency = "linearizable", thread = "worker", log } = options;
   const limits = { ...options.limits };
   const bootstrap = isRecord(options.bootstrap) ? { ...options.bootstrap } : options.bootstrap;
-  const { electionTimeoutMs = 1_000, heartbeatMs = 100, timeoutMs = 5_000, closeTimeoutMs = CLOSE_TIMEOUT_MS } = options;
+  const {
+    electionTimeoutMs = ELECTION_TIMEOUT_MS_DEFAULT,
+    heartbeatMs = HEARTBEAT_MS_DEFAULT,
+    timeoutMs = CALL_TIMEOUT_MS_DEFAULT,
+    closeTimeoutMs = CLOSE_TIMEOUT_MS,
+  } = options;
   const { finishUpgradeAfterMs = FINISH_UPGRADE_AFTER_MS } = options;
   const { requestBytesMax = REQUEST_BYTES_MAX, pendingCallsMax = PENDING_CALLS_MAX, txnOpsMax = TXN_OPS_MAX } = limits;
   const memory = memoryBounds(usableMemory());
@@ -301,22 +326,26 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   checkChoice(thread, "thread", ["worker", "inline"]);
   // The string "false" is truthy and must not disable fsync.
   checkFlag(options.unsafeNoFsync, "unsafeNoFsync");
-  checkNumber(options.waitForDirMs, "waitForDirMs", { min: 0, max: 3_600_000, integer: false });
+  checkNumber(options.waitForDirMs, "waitForDirMs", { min: 0, max: OPEN_CLOSE_WAIT_MS_MAX, integer: false });
   checkFlag(options.allowConsistencyOverride, "allowConsistencyOverride");
   checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
-  checkNumber(heartbeatMs, "heartbeatMs", { min: 1, max: 60_000, integer: false });
-  checkNumber(electionTimeoutMs, "electionTimeoutMs", { min: 10, max: 600_000, integer: false });
+  checkNumber(heartbeatMs, "heartbeatMs", { min: 1, max: HEARTBEAT_MS_MAX, integer: false });
+  checkNumber(electionTimeoutMs, "electionTimeoutMs", {
+    min: ELECTION_TIMEOUT_MS_MIN,
+    max: ELECTION_TIMEOUT_MS_MAX,
+    integer: false,
+  });
   if (electionTimeoutMs < 3 * heartbeatMs)
     throw invalidArgument(
       "electionTimeoutMs",
       `it must be at least three times heartbeatMs (${heartbeatMs}), or one late heartbeat costs the leader its place`,
     );
   checkTimeout(timeoutMs);
-  checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: 3_600_000, integer: false });
+  checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: OPEN_CLOSE_WAIT_MS_MAX, integer: false });
   if (finishUpgradeAfterMs !== Number.POSITIVE_INFINITY)
     checkNumber(finishUpgradeAfterMs, "finishUpgradeAfterMs", { min: 0, integer: false });
-  checkNumber(requestBytesMax, "limits.requestBytesMax", { min: 1_024, max: 16 << 20 });
-  checkNumber(pendingCallsMax, "limits.pendingCallsMax", { min: 1, max: 10_000_000 });
+  checkNumber(requestBytesMax, "limits.requestBytesMax", { min: REQUEST_BYTES_LIMIT_MIN, max: COMMAND_BYTES_MAX });
+  checkNumber(pendingCallsMax, "limits.pendingCallsMax", { min: 1, max: PENDING_CALLS_CEILING });
   checkNumber(txnOpsMax, "limits.txnOpsMax", { min: 1, max: TXN_OPS_CEILING });
   checkNumber(watchersMax, "limits.watchersMax", { min: 0, max: WATCHERS_CEILING });
   if (log !== undefined && typeof log !== "function")
@@ -470,7 +499,7 @@ function checkDirectory(path: string): string {
 
 function goneMs(peer: PeerOptions | undefined, option: "replaceAfterMs" | "removeAfterMs", otherwise: number): number {
   const ms = peer?.[option] ?? otherwise;
-  if (ms !== Number.POSITIVE_INFINITY) checkNumber(ms, `peer.${option}`, { min: 1_000, integer: false });
+  if (ms !== Number.POSITIVE_INFINITY) checkNumber(ms, `peer.${option}`, { min: PEER_AUTOPILOT_DELAY_MS_MIN, integer: false });
   return ms;
 }
 

@@ -2,6 +2,7 @@
 import { EngineError } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import type { Primitives } from "../client.ts";
 
 /** Maximum number of locks, jobs, views and similar resources per client. */
@@ -58,7 +59,7 @@ export class Scope {
   own(owned: Owned): void {
     if (this.#isClosed) throw new EngineError("CLOSED", "the client is closed", {});
     if (this.#owned.size >= OWNED_MAX) {
-      const details = { limit: "owned", max: OWNED_MAX, retryAfterMs: 1_000 };
+      const details = { limit: "owned", max: OWNED_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
       throw new EngineError("OVERLOADED", `this client has ${OWNED_MAX} locks, jobs and views already`, details);
     }
     this.#parent?.own(this);

@@ -22,6 +22,9 @@ import { FeedMember, type WatchRegistry } from "./feed-member.ts";
 import { LocalWatch } from "./local-watch.ts";
 import type { WatchRights } from "./judged-watch.ts";
 
+/** Default interval of progress notifications, which keep the resume revision of an idle watch ahead of compaction. */
+const WATCH_PROGRESS_INTERVAL_MS_DEFAULT = 10_000;
+
 const KNOWN_WATCH: ReadonlySet<string> = new Set(["fromRevision", "initial", "prevKv", "only", "onGap", "progressMs", "signal"]);
 /**
  * Limit on the total credit of all feeds, and on what their logs buffer beyond it. Each feed gets
@@ -96,7 +99,15 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
   /** Without `rights`, the watch runs as the application. */
   watch(target: Target, options: WatchOptions = {}, rights?: WatchRights): Watch {
     checkOptions(options, KNOWN_WATCH, "options");
-    const { fromRevision, initial = false, prevKv = false, only, onGap = "throw", progressMs = 10_000, signal } = options;
+    const {
+      fromRevision,
+      initial = false,
+      prevKv = false,
+      only,
+      onGap = "throw",
+      progressMs = WATCH_PROGRESS_INTERVAL_MS_DEFAULT,
+      signal,
+    } = options;
     checkNumber(fromRevision, "fromRevision", { min: 1 });
     checkNumber(progressMs, "progressMs", { min: 0, integer: false });
     checkChoice(only, "only", ["puts", "deletes"]);

@@ -18,6 +18,9 @@ import { hexOfWords } from "../bytes.ts";
 import { assert } from "../assert.ts";
 import type { Configuration, MemberId, MemberRecord } from "./configuration.ts";
 
+/** Maximum length of a member name. It fits any host name, which is the default. */
+export const MEMBER_NAME_LENGTH_MAX = 255;
+
 const CONFIGURATION_VERSION = 1;
 /** Maximum number of members, which bounds every loop over them. It exceeds any useful number of voters. */
 export const MEMBERS_MAX = 64;
@@ -35,7 +38,7 @@ export function isMemberId(id: unknown): id is MemberId {
  * characters, "=" or ",".
  */
 export function isMemberName(name: unknown): name is string {
-  return typeof name === "string" && name !== "" && name.length <= 255 && !/[\p{Cc}=,]/u.test(name);
+  return typeof name === "string" && name !== "" && name.length <= MEMBER_NAME_LENGTH_MAX && !/[\p{Cc}=,]/u.test(name);
 }
 
 /** Encodes a configuration, which must be well-formed. The caller prepends the log entry header. */

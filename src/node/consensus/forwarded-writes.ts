@@ -7,6 +7,7 @@ import { BATCH_PREFIX_BYTES, readBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { ENTRY_HEADER_BYTES } from "../../core/raft/entry.ts";
 import type { Raft } from "../../core/raft/raft.ts";
+import { COMMAND_BYTES_MAX } from "../../core/kv/limits.ts";
 import { UrgentFirst } from "./urgent-first.ts";
 import { decodeForward, encodeForwardAck, type ForwardFrame } from "../frames/peer-frames.ts";
 import type { Quota } from "../stored/quota.ts";
@@ -20,7 +21,7 @@ const INFLOWS_MAX = 128;
  * may be 16 MiB. The limit is the same on all members, regardless of what each allows its own
  * callers.
  */
-const RECORD_BYTES_MAX = 18 << 20;
+const RECORD_BYTES_MAX = COMMAND_BYTES_MAX + (2 << 20);
 
 /**
  * What the leader of `term` has received from one boot of another member. Urgent batches have a

@@ -24,6 +24,7 @@ import { BATCH_PREFIX_BYTES, writeBatchHeader } from "../../core/batch.ts";
 import type { MemberId } from "../../core/raft/configuration.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError } from "../../errors.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
 import type { CallId } from "../context/boundary.ts";
 import type { PendingCalls, TurnPart } from "../context/node-part.ts";
 import type { NodeSession, Stamp } from "./node-session.ts";
@@ -204,7 +205,7 @@ export class Proposals implements TurnPart, PendingCalls {
         new EngineError("OVERLOADED", `more than ${pendingBytesMax} bytes of writes are waiting`, {
           limit: "pendingBytes",
           max: pendingBytesMax,
-          retryAfterMs: 100,
+          retryAfterMs: RETRY_AFTER_QUEUE_MS,
         }),
       );
       return;

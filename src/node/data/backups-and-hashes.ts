@@ -15,6 +15,7 @@ import type { KvMachine } from "../../core/kv/machine/machine.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import { BACKUP_SLICE_BYTES_MAX } from "../../storage/backup/format.ts";
 import { VERSION } from "../../version.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
 import { readRefusal } from "./ranges.ts";
 
@@ -276,7 +277,11 @@ export class MaintenanceCalls {
   #refuse(call: CallId, limit: string, max: number): void {
     this.#fail(
       call,
-      new EngineError("OVERLOADED", `this node is at work on ${max} ${limit} already`, { limit, max, retryAfterMs: 1_000 }),
+      new EngineError("OVERLOADED", `this node is at work on ${max} ${limit} already`, {
+        limit,
+        max,
+        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
+      }),
     );
   }
 

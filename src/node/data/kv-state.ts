@@ -15,6 +15,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { Random } from "../../host/random.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import {
   SHARED_ALONE,
   SHARED_APPLIED_INDEX,
@@ -408,7 +409,7 @@ export class KvState implements ReplicatedState {
   }
 
   #refuseWatch(call: CallId, message: string, bound: { readonly limit: string; readonly max: number }): void {
-    const error = new EngineError("OVERLOADED", message, { ...bound, retryAfterMs: 1_000 });
+    const error = new EngineError("OVERLOADED", message, { ...bound, retryAfterMs: RETRY_AFTER_RESOURCE_MS });
     this.#host.post({ kind: "failed", call, error: toWire(error) });
   }
 

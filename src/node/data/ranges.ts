@@ -12,6 +12,7 @@ import { leftOutOf, type ReadRefused } from "../../core/kv/reads/point-reads.ts"
 import type { RangeReading } from "../../core/kv/reads/range.ts";
 import type { TxnReading } from "../../core/kv/machine/txn-reading.ts";
 import { EngineError, toWire } from "../../errors.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
 import { ScanPins } from "./scan-pins.ts";
 import { UnreadAnswers } from "./unread-answers.ts";
@@ -295,7 +296,7 @@ export function readRefusal(
       return new EngineError("OVERLOADED", "too many long reads are under way on this node", {
         limit: "pins",
         max: PINS_MAX,
-        retryAfterMs: 100,
+        retryAfterMs: RETRY_AFTER_QUEUE_MS,
       });
   }
 }

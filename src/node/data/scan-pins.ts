@@ -6,6 +6,7 @@ import { SCANS_MAX } from "../../core/kv/table/pins.ts";
 import type { UserQuota } from "../../core/kv/accounts/user-quota.ts";
 import type { Pin } from "../../core/kv/machine/machine.ts";
 import { EngineError } from "../../errors.ts";
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import type { CallId } from "../context/boundary.ts";
 import { userQuotaError } from "../context/user-quota-error.ts";
 
@@ -50,7 +51,7 @@ export class ScanPins {
       throw new EngineError("OVERLOADED", `this node already serves ${SCANS_MAX} scans`, {
         limit: "scans",
         max: SCANS_MAX,
-        retryAfterMs: 1_000,
+        retryAfterMs: RETRY_AFTER_RESOURCE_MS,
       });
     }
     const held = pin();

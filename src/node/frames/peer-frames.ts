@@ -5,8 +5,13 @@
  */
 import { decodeJson, encodeJson } from "../../host/text.ts";
 import { isCount } from "../../core/count.ts";
-import { CLIENT_ADDRESSES_MAX, isFeatureLevel } from "../../core/raft/configuration-codec.ts";
+import { CLIENT_ADDRESSES_MAX, isFeatureLevel, MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
 import type { SnapshotMeta } from "../../core/raft/message.ts";
+
+/** Maximum length of a name or address in a peer's snapshot metadata. Valid ones are much shorter. */
+const MEMBER_FIELD_LENGTH_MAX = 1_024;
+/** Maximum size of a JSON message from a peer, which is parsed synchronously on the node's thread. */
+const PEER_JSON_BYTES_MAX: number = 1 << 20;
 
 export const FRAME_FORWARD = 32;
 export const FRAME_FORWARD_ACK = 33;
@@ -150,7 +155,7 @@ export function decodeSnapshotAck(frame: Uint8Array): SnapshotAckFrame | undefin
 }
 
 function decodeShort(bytes: Uint8Array): object | undefined {
-  return bytes.byteLength > 1 << 20 ? undefined : decodeJson(bytes);
+  return bytes.byteLength > PEER_JSON_BYTES_MAX ? undefined : decodeJson(bytes);
 }
 
 function decodeMeta(bytes: Uint8Array): SnapshotMeta | undefined {
@@ -168,11 +173,11 @@ export function checkMeta(value: unknown): SnapshotMeta | undefined {
   if (typeof configuration !== "object" || configuration === null) return undefined;
   const { incoming, outgoing, learners, learnersNext, members, featureLevel = 1 } = configuration as Record<string, unknown>;
   const ids = (list: unknown): list is string[] =>
-    Array.isArray(list) && list.length <= 64 && list.every((id) => typeof id === "string" && /^[0-9a-f]{16}$/.test(id));
+    Array.isArray(list) && list.length <= MEMBERS_MAX && list.every((id) => typeof id === "string" && /^[0-9a-f]{16}$/.test(id));
   if (!isFeatureLevel(featureLevel)) return undefined;
   if (!ids(incoming) || !ids(outgoing) || !ids(learners) || !ids(learnersNext)) return undefined;
-  if (!Array.isArray(members) || members.length > 64) return undefined;
-  const text = (field: unknown): field is string => typeof field === "string" && field.length <= 1024;
+  if (!Array.isArray(members) || members.length > MEMBERS_MAX) return undefined;
+  const text = (field: unknown): field is string => typeof field === "string" && field.length <= MEMBER_FIELD_LENGTH_MAX;
   for (const member of members as readonly unknown[]) {
     if (typeof member !== "object" || member === null) return undefined;
     const record = member as Record<string, unknown>;

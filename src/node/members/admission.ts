@@ -11,6 +11,7 @@ import type { MemberId } from "../../core/raft/configuration.ts";
 import { tally } from "../../core/raft/quorum.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import type { Hello, PeerAddress } from "../../transport/transport.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 import type { FeatureLevels } from "./feature-levels.ts";
 import { foundingText } from "./founding-list.ts";
 import type { FoundingReport } from "./founding-report.ts";
@@ -22,7 +23,7 @@ const PROTOCOL_VERSION = 1;
  * How long a rejection stays valid. A rejecting member is redialed within 5 s and rejects again if
  * nothing has changed.
  */
-const REFUSAL_MS = 6_000;
+const REFUSAL_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
 /** Above this number, the oldest outsider is evicted. */
 const OUTSIDERS_MAX = 64;
 

@@ -20,6 +20,7 @@ import type { Raft } from "../../core/raft/raft.ts";
 import { EngineError } from "../../errors.ts";
 import { newerFeatureLevel } from "../../storage/storage-failure.ts";
 import type { Hello } from "../../transport/transport.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 import type { FeatureLevelState } from "../context/boundary.ts";
 import type { NodeContext } from "../context/node-context.ts";
 import type { TurnPart } from "../context/node-part.ts";
@@ -28,7 +29,7 @@ import { isActive } from "./member-activity.ts";
 /** Prefix of the rejection reason. */
 const REFUSAL = "level: ";
 /** How long a rejection stays valid. A rejecting member is redialed within 5 s. */
-const REFUSAL_MS = 6_000;
+const REFUSAL_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
 
 /**
  * Explains why a version that supports only level `known` cannot take part in a cluster at level

@@ -3,12 +3,13 @@
  * which they contact each other.
  */
 import { encodeText } from "../../host/text.ts";
+import { MEMBERS_MAX } from "../../core/raft/configuration-codec.ts";
 import type { Identity } from "../context/node-context.ts";
 
 type FoundingList = Readonly<Record<string, string>>;
 
 /** Maximum number of initial members. */
-export const FOUNDING_LIST_MAX = 64;
+export const FOUNDING_LIST_MAX: number = MEMBERS_MAX;
 /** Maximum length of a bootstrap list in messages. */
 const TEXT_LENGTH_MAX = 400;
 

@@ -29,6 +29,7 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import type { Raft } from "../../core/raft/raft.ts";
 import { sharePlace } from "../../host/address.ts";
 import type { Timer } from "../../host/clock.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 import type { Identity, NodeContext } from "../context/node-context.ts";
 import { randomId, type Random } from "../../host/random.ts";
 import type { TurnPart } from "../context/node-part.ts";
@@ -49,7 +50,7 @@ import {
 const REQUEST_MS = 10_000;
 /** Retry delays after no response and after a rejection. */
 const RETRY_MS = 500;
-const REFUSED_MS = 5_000;
+const REFUSED_MS = REJECTED_PEER_BACKOFF_MS;
 
 const NO_LEADER =
   "there is no leader: a majority of the voters must be up, with their disks. If those are lost, use `d-engine recover`";

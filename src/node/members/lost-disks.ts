@@ -5,13 +5,14 @@
  */
 import type { MemberId } from "../../core/raft/configuration.ts";
 import { tally } from "../../core/raft/quorum.ts";
+import { REJECTED_PEER_BACKOFF_MS } from "../../transport/limits.ts";
 import type { NodeContext } from "../context/node-context.ts";
 
 /**
  * How long a member's disk counts as lost after the member connects with a different one. A running
  * member redials within 5 s.
  */
-const COUNTS_MS = 15_000;
+const COUNTS_MS = 3 * REJECTED_PEER_BACKOFF_MS;
 
 export class LostDisks {
   readonly #context: NodeContext;

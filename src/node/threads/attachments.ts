@@ -6,6 +6,7 @@
  * Each thread allocates call IDs from its own range, so this file routes responses by ID and the
  * node need not know about threads. It only relays messages, and has no sockets, clock or data.
  */
+import { RETRY_AFTER_RESOURCE_MS } from "../../host/backoff.ts";
 import { isHeldCall } from "../context/call-table.ts";
 import type { CallId, FromNode, ToNode } from "../context/boundary.ts";
 import { ATTACHMENT_IDS, ATTACHMENTS_MAX, ownerOf } from "../context/call-ids.ts";
@@ -47,7 +48,7 @@ export class Attachments {
     let own = 1;
     while (this.#attached.has(own)) own++;
     if (own > ATTACHMENTS_MAX) {
-      const limit = { limit: "attachments", max: ATTACHMENTS_MAX, retryAfterMs: 1_000 };
+      const limit = { limit: "attachments", max: ATTACHMENTS_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
       const error = toWire(new EngineError("OVERLOADED", `${ATTACHMENTS_MAX} threads have this engine already`, limit));
       port.post([{ kind: "openFailed", error }, { kind: "closed" }], own, NO_TAKERS);
       port.close();

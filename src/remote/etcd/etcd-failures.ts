@@ -2,6 +2,7 @@
 import { compacted, refusalError } from "../../client/calls/refusal-errors.ts";
 import { asEngineError, EngineError, invalidArgument } from "../../errors.ts";
 import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
 import { ANSWER_MESSAGE_BYTES_MAX } from "../grpc/channel.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 
@@ -67,7 +68,8 @@ function refusalOf(
   if (says("future revision")) return refusalError({ code: "future", max: etcd.connection.revision, lease });
   if (says("member not found")) return new EngineError("NOT_FOUND", message, { what: "member", id: "" });
   if (says("permission denied")) return new EngineError("PERMISSION_DENIED", message, { access });
-  if (says("too many requests")) return new EngineError("OVERLOADED", message, { limit: "etcd", max: 0, retryAfterMs: 100 });
+  if (says("too many requests"))
+    return new EngineError("OVERLOADED", message, { limit: "etcd", max: 0, retryAfterMs: RETRY_AFTER_QUEUE_MS });
   // etcd applies the write that exceeds its quota, and then returns this error.
   if (says("space exceeded"))
     return new EngineError("NO_SPACE", message, { of: "quota", used: 0, max: 0 }, { mayHaveApplied: true });

@@ -22,13 +22,16 @@ import { changeEtcdMember, readEtcdStatus, type EtcdMembers, type EtcdStatus } f
 import { EtcdWatch } from "./etcd-watch.ts";
 import { onlyCommand, writeToEtcd } from "./etcd-writes.ts";
 
+/** Minimum TTL of a kept-alive lease on etcd, which does not report one: three of its default heartbeats. */
+const ETCD_KEEP_ALIVE_TTL_MS_MIN = 300;
+
 /** etcd does not advertise its limits, and itself rejects whatever exceeds them. */
 const LIMITS: MemberLimits = {
   messageBytesMax: 2 * COMMAND_BYTES_MAX,
   requestBytesMax: COMMAND_BYTES_MAX,
   txnOpsMax: TXN_OPS_CEILING,
   answerBytesMax: ANSWER_MESSAGE_BYTES_MAX,
-  keptTtlMsMin: 300,
+  keptTtlMsMin: ETCD_KEEP_ALIVE_TTL_MS_MIN,
 };
 
 /** After a graceful GOAWAY, writes in flight have this long to complete. New calls wait meanwhile. */

@@ -15,6 +15,7 @@ import type { Timer } from "../../host/clock.ts";
 import type { CallId, FromNode, ToNode } from "../../node/context/boundary.ts";
 import type { OwnWrite } from "../../node/context/internal-write.ts";
 import { DeadlineHeap } from "../../node/data/deadline-heap.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
 import { ClientSession } from "./client-session.ts";
 import { LinkChoice, type LinkChoiceOptions, type LinkUser } from "./link-choice.ts";
 import { noEndpoint, type MemberLink } from "./link.ts";
@@ -175,7 +176,7 @@ export class Router implements LinkUser {
       if (routed.needsLeader) return new EngineError("UNAVAILABLE", message, { reason: "noQuorum" });
     }
     if (!routed.isChange || this.#writeBytes + bytesOf(routed) <= WRITE_BYTES_MAX) return undefined;
-    const details = { limit: "pendingBytes", max: WRITE_BYTES_MAX, retryAfterMs: 100 };
+    const details = { limit: "pendingBytes", max: WRITE_BYTES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
     return new EngineError("OVERLOADED", `more than ${WRITE_BYTES_MAX} bytes of writes are waiting`, details);
   }
 

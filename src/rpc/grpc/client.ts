@@ -4,7 +4,15 @@
  */
 import { TIMER_MS_MAX } from "../../host/clock.ts";
 import type { ConnectionOptions } from "node:tls";
-import { resolveHttp2Limits, sweepIntervalMs, wholeNumber, type Http2Limits } from "../http2/limits.ts";
+import {
+  resolveHttp2Limits,
+  sweepIntervalMs,
+  wholeNumber,
+  type Http2Limits,
+  GRPC_MESSAGE_BYTES_DEFAULT,
+  GRPC_SEND_MEMORY_BYTES_DEFAULT,
+  GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
+} from "../http2/limits.ts";
 import { Turn } from "../http2/turn-end-writes.ts";
 import { parseEndpoint } from "./address.ts";
 import type { RpcCallOptions } from "./call-options.ts";
@@ -15,6 +23,12 @@ import { Endpoint } from "./endpoint.ts";
 import { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
+import { GRPC_PREFIX_LENGTH_MAX } from "./message-framing.ts";
+
+/** Default receive budget of one client connection, so that one server cannot exhaust the client's. */
+const GRPC_CLIENT_CONNECTION_BYTES_DEFAULT: number = 64 << 20;
+/** Default timeout for DNS lookup, the TLS handshake and the server's SETTINGS together. */
+const GRPC_CONNECT_TIMEOUT_MS_DEFAULT = 10_000;
 
 /** Maximum number of calls waiting for a connection with capacity. */
 const WAITING_CALLS_MAX = 100_000;
@@ -81,20 +95,36 @@ export class RpcClient implements CallOwner {
   /** Throws TypeError or RangeError for invalid options. */
   constructor(options: RpcClientOptions) {
     if (options.endpoints.length === 0) throw new TypeError("a client needs at least one endpoint");
-    this.messageBytesMax = wholeNumber("messageBytesMax", options.messageBytesMax, 4_194_304, 0, 4_294_967_295);
+    this.messageBytesMax = wholeNumber(
+      "messageBytesMax",
+      options.messageBytesMax,
+      GRPC_MESSAGE_BYTES_DEFAULT,
+      0,
+      GRPC_PREFIX_LENGTH_MAX,
+    );
     this.#limits = resolveHttp2Limits(options.limits);
     const { keepsAlive = true } = options;
     this.#deadlines = new Deadlines({ keepsAlive });
-    const turn = new Turn(wholeNumber("sendMemoryBytesMax", options.sendMemoryBytesMax, 536_870_912));
+    const turn = new Turn(wholeNumber("sendMemoryBytesMax", options.sendMemoryBytesMax, GRPC_SEND_MEMORY_BYTES_DEFAULT));
     this.sendMemory = turn.sendMemory;
     const settings: ConnectionSettings = {
       limits: this.#limits,
       turn,
       tls: options.tls,
       keepsAlive,
-      connectTimeoutMs: wholeNumber("connectTimeoutMs", options.connectTimeoutMs, 10_000, 1, TIMER_MS_MAX),
-      memory: new ByteBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, 268_435_456)),
-      connectionMemoryBytesMax: wholeNumber("connectionMemoryBytesMax", options.connectionMemoryBytesMax, 67_108_864),
+      connectTimeoutMs: wholeNumber(
+        "connectTimeoutMs",
+        options.connectTimeoutMs,
+        GRPC_CONNECT_TIMEOUT_MS_DEFAULT,
+        1,
+        TIMER_MS_MAX,
+      ),
+      memory: new ByteBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
+      connectionMemoryBytesMax: wholeNumber(
+        "connectionMemoryBytesMax",
+        options.connectionMemoryBytesMax,
+        GRPC_CLIENT_CONNECTION_BYTES_DEFAULT,
+      ),
     };
     const addresses = options.endpoints.map((text) => parseEndpoint(text, options.tls !== undefined));
     this.#endpoints = (options.ipAddresses?.map((ip) => ({ ...addresses[0]!, ip })) ?? addresses).map(

@@ -3,11 +3,8 @@
  * computed up front and the bytes are produced on the fly, under backpressure from the client.
  */
 import type { Stream } from "../http2/stream.ts";
-import { PREFIX_BYTES, writePrefix } from "./message-framing.ts";
+import { PREFIX_BYTES, writePrefix, GRPC_PREFIX_LENGTH_MAX } from "./message-framing.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
-
-/** The largest length that fits in the prefix's four bytes. */
-const BYTES_MAX = 4_294_967_295;
 
 /** A handler returns this instead of an encoded response, or passes it to `sendLong`. */
 export class LongMessage {
@@ -17,7 +14,8 @@ export class LongMessage {
 
   /** Throws RpcError if the length exceeds gRPC's maximum. */
   constructor(bytes: number, pieces: AsyncIterable<Uint8Array>) {
-    if (bytes > BYTES_MAX) throw new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: a message of ${bytes} bytes cannot be sent`);
+    if (bytes > GRPC_PREFIX_LENGTH_MAX)
+      throw new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: a message of ${bytes} bytes cannot be sent`);
     this.bytes = bytes;
     this.pieces = pieces;
   }

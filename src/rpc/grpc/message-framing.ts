@@ -13,6 +13,9 @@ import { decompress } from "./compression.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import { RpcError, GrpcStatus } from "./status.ts";
 
+/** The largest length that a message prefix can encode. */
+export const GRPC_PREFIX_LENGTH_MAX = 4_294_967_295;
+
 /** High-water mark of a stream's send queue, above which `send` signals backpressure. */
 export const SEND_BYTES_HIGH = 65_536;
 

@@ -10,7 +10,15 @@ import { TLSSocket } from "node:tls";
 import { Http2Connection, LINGER_MS } from "../http2/connection.ts";
 import type { Http2ConnectionEvents } from "../http2/connection-events.ts";
 import { ConnectionClock } from "../http2/connection-clock.ts";
-import { resolveHttp2Limits, sweepIntervalMs, wholeNumber, type Http2Limits } from "../http2/limits.ts";
+import {
+  resolveHttp2Limits,
+  sweepIntervalMs,
+  wholeNumber,
+  type Http2Limits,
+  GRPC_MESSAGE_BYTES_DEFAULT,
+  GRPC_SEND_MEMORY_BYTES_DEFAULT,
+  GRPC_RECEIVE_MEMORY_BYTES_DEFAULT,
+} from "../http2/limits.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { Turn } from "../http2/turn-end-writes.ts";
 import { FrameRules } from "../http2/frame-rules.ts";
@@ -23,6 +31,14 @@ import { callPeerOf } from "./peer.ts";
 import { sniffProtocol } from "./protocol-sniffer.ts";
 import type { Handlers, Registration } from "./handler.ts";
 import { ServerSession, type SessionOwner } from "./server-session.ts";
+import { GRPC_PREFIX_LENGTH_MAX } from "./message-framing.ts";
+
+/** Default receive budget of one server connection, so that one client cannot exhaust the server's. */
+const GRPC_SERVER_CONNECTION_BYTES_DEFAULT: number = 32 << 20;
+/** Default maximum number of running handlers, each of which holds memory. */
+const GRPC_SERVER_CALLS_DEFAULT = 100_000;
+/** Default time for a request to arrive completely, so that a stalled one does not hold memory forever. */
+const GRPC_REQUEST_TIMEOUT_MS_DEFAULT = 60_000;
 
 export interface RpcServerOptions {
   /** Per-connection limits. */
@@ -93,17 +109,27 @@ export class RpcServer {
   constructor(options: RpcServerOptions = {}) {
     this.#options = options;
     this.#limits = resolveHttp2Limits(options.limits);
-    this.#turn = new Turn(wholeNumber("sendMemoryBytesMax", options.sendMemoryBytesMax, 536_870_912));
+    this.#turn = new Turn(wholeNumber("sendMemoryBytesMax", options.sendMemoryBytesMax, GRPC_SEND_MEMORY_BYTES_DEFAULT));
     const { onHandlerFailure } = options;
     this.#owner = {
       registrations: this.#registrations,
       deadlines: new Deadlines({ keepsAlive: false }),
-      messageBytesMax: wholeNumber("messageBytesMax", options.messageBytesMax, 4_194_304, 0, MESSAGE_BYTES_MAX),
-      bodyBytesMax: wholeNumber("bodyBytesMax", options.bodyBytesMax, options.messageBytesMax ?? 4_194_304),
-      connectionMemoryBytesMax: wholeNumber("connectionMemoryBytesMax", options.connectionMemoryBytesMax, 33_554_432),
-      memory: new ByteBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, 268_435_456)),
-      callsMax: wholeNumber("callsMax", options.callsMax, 100_000),
-      requestTimeoutMs: wholeNumber("requestTimeoutMs", options.requestTimeoutMs, 60_000),
+      messageBytesMax: wholeNumber(
+        "messageBytesMax",
+        options.messageBytesMax,
+        GRPC_MESSAGE_BYTES_DEFAULT,
+        0,
+        GRPC_PREFIX_LENGTH_MAX,
+      ),
+      bodyBytesMax: wholeNumber("bodyBytesMax", options.bodyBytesMax, options.messageBytesMax ?? GRPC_MESSAGE_BYTES_DEFAULT),
+      connectionMemoryBytesMax: wholeNumber(
+        "connectionMemoryBytesMax",
+        options.connectionMemoryBytesMax,
+        GRPC_SERVER_CONNECTION_BYTES_DEFAULT,
+      ),
+      memory: new ByteBudget(wholeNumber("memoryBytesMax", options.memoryBytesMax, GRPC_RECEIVE_MEMORY_BYTES_DEFAULT)),
+      callsMax: wholeNumber("callsMax", options.callsMax, GRPC_SERVER_CALLS_DEFAULT),
+      requestTimeoutMs: wholeNumber("requestTimeoutMs", options.requestTimeoutMs, GRPC_REQUEST_TIMEOUT_MS_DEFAULT),
       onHttpRequest: options.onHttpRequest,
       admission: options.admission,
       running: 0,
@@ -336,6 +362,3 @@ function endIdle(connection: Http2Connection): void {
   if (connection.isClosed) connection.socket.destroy();
   else connection.close(Http2ErrorCode.NO_ERROR, "the server is closing");
 }
-
-/** The largest length that a message prefix can encode. */
-const MESSAGE_BYTES_MAX = 4_294_967_295;

@@ -32,6 +32,13 @@ import { Stream, type StreamListener, type StreamReset, type StreamConnection } 
 import type { Turn } from "./turn-end-writes.ts";
 import { StreamTable } from "./stream-table.ts";
 
+/** Maximum number of unacknowledged PINGs, which a silent peer would otherwise accumulate. */
+const HTTP2_PINGS_IN_FLIGHT_MAX = 16;
+/** Decompression up to this ratio is not charged, because ordinary data stays below it. */
+const INFLATION_FREE_RATIO = 64;
+/** Decompressed bytes beyond the free ratio that count as one overhead frame. */
+const INFLATION_BYTES_PER_CHARGE: number = 256 << 10;
+
 /**
  * How long input is still read and discarded after a GOAWAY that closes the connection immediately.
  * Otherwise a TCP reset could discard the GOAWAY before the peer has read it.
@@ -175,9 +182,9 @@ export class Http2Connection implements StreamConnection {
     return stream;
   }
 
-  /** Sends a PING and calls back when it is acknowledged. Does nothing if 16 are already outstanding. */
+  /** Sends a PING and calls back when it is acknowledged. Does nothing if too many are outstanding. */
   ping(onAnswer: () => void): void {
-    if (this.isClosed || this.#pings.length >= 16) return;
+    if (this.isClosed || this.#pings.length >= HTTP2_PINGS_IN_FLIGHT_MAX) return;
     this.#pings.push(onAnswer);
     const payload = Buffer.alloc(8);
     payload.writeUInt32BE(++this.#pingsSent % 0xffff_ffff, 4);
@@ -268,12 +275,15 @@ export class Http2Connection implements StreamConnection {
   }
 
   /**
-   * Charges the peer for decompression, because a few bytes can cause a lot of work. Expansion up
-   * to 64 times is free, and each further 256 KiB counts as one overhead frame. Returns false if
-   * the budget ran out and the connection was closed.
+   * Charges the peer for decompression, because a few bytes can cause a lot of work. Returns false
+   * if the budget ran out and the connection was closed.
    */
   chargeInflation(compressedBytes: number, inflatedBytes: number): boolean {
-    for (let bytes = inflatedBytes - compressedBytes * 64; bytes >= 262_144; bytes -= 262_144) {
+    for (
+      let bytes = inflatedBytes - compressedBytes * INFLATION_FREE_RATIO;
+      bytes >= INFLATION_BYTES_PER_CHARGE;
+      bytes -= INFLATION_BYTES_PER_CHARGE
+    ) {
       if (!this.controlBudget.spend())
         return this.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "compressed messages that expand too much");
     }

@@ -21,6 +21,7 @@ import {
   WINDOW_BYTES_MAX,
 } from "./protocol.ts";
 import type { Stream } from "./stream.ts";
+import { GOAWAY_REASON_BYTES_MAX } from "./limits.ts";
 
 const EMPTY: Buffer = Buffer.alloc(0);
 
@@ -386,7 +387,7 @@ export class FrameRules implements FrameSink {
     if (end - start < 8) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "GOAWAY too short");
     if (!this.#pay()) return false;
     const lastStreamId = source.readUInt32BE(start) & 0x7fff_ffff;
-    const reason = source.toString("utf8", start + 8, Math.min(end, start + 8 + 256));
+    const reason = source.toString("utf8", start + 8, Math.min(end, start + 8 + GOAWAY_REASON_BYTES_MAX));
     connection.onGoaway(lastStreamId, source.readUInt32BE(start + 4), reason);
     return !connection.isClosed;
   }

@@ -10,7 +10,7 @@ import type { Socket } from "node:net";
 import { assert } from "../../core/assert.ts";
 import { encodedBytesMax, HpackEncoder, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { TokenBucket } from "./token-bucket.ts";
-import type { Http2Limits } from "./limits.ts";
+import { type Http2Limits, GOAWAY_REASON_BYTES_MAX } from "./limits.ts";
 import type { ByteBudget } from "../../host/byte-budget.ts";
 import { COPIED_BYTES_MAX, Output } from "./output.ts";
 import {
@@ -108,7 +108,7 @@ export class Sender {
 
   goaway(lastStreamId: number, code: number, reason: string): void {
     const { output } = this;
-    const text = Buffer.from(reason.slice(0, 256), "latin1");
+    const text = Buffer.from(reason.slice(0, GOAWAY_REASON_BYTES_MAX), "latin1");
     output.reserve(HTTP2_FRAME_HEADER_BYTES + 8 + text.length);
     output.header(8 + text.length, FrameType.goaway, 0, 0);
     output.position = output.buffer.writeUInt32BE(lastStreamId, output.position);

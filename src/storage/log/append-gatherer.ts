@@ -8,6 +8,9 @@ import { GROUP_HEADER_BYTES, RECORD_ENTRY, LOG_RECORD_HEADER_BYTES } from "./log
 import { voteRecordBytes, writeVoteRecord } from "./log-state.ts";
 import type { LogWrite } from "../storage.ts";
 
+/** Appends in flight to the disk thread: one is being synced while the next one is ready. */
+export const APPENDS_IN_FLIGHT_DEFAULT = 2;
+
 /** Settles the promise of one write. */
 export interface AppendWaiter {
   readonly resolve: () => void;
@@ -38,8 +41,8 @@ interface Waiting {
 const GATHERED_BYTES = 1024 * 1024;
 const BUFFER_BYTES_MIN = 64 * 1024;
 /** The pool keeps one buffer per append that can be in flight. */
-const POOLED_MAX = 2;
-const POOLED_BYTES_MAX: number = 4 * GATHERED_BYTES;
+export const POOLED_MAX: number = APPENDS_IN_FLIGHT_DEFAULT;
+export const POOLED_BYTES_MAX: number = 4 * GATHERED_BYTES;
 
 /** Returns a write's size in the log, before rounding up to a sector. */
 export function recordBytes(write: LogWrite): number {

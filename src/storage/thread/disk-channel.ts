@@ -15,6 +15,7 @@
  *
  * Atomics are sequentially consistent, so at least one side sees the other's write.
  */
+import { POOLED_MAX, POOLED_BYTES_MAX } from "../log/append-gatherer.ts";
 import type { DiskReply, DiskRequest } from "./disk-protocol.ts";
 
 /** A storage has up to two appends in flight. If the ring is full, the request is sent as a message. */
@@ -22,9 +23,9 @@ const SLOTS = 8;
 /** A slot holds the request's ID, buffer number and length. Length 0 means empty. */
 const SLOT_NUMBERS = 3;
 /** Both ends remember the last buffers sent in messages, as many as the gatherer pools. */
-const BUFFERS = 2;
+const BUFFERS = POOLED_MAX;
 /** Larger buffers are not remembered, because that would retain their memory. */
-const BUFFER_BYTES_MAX: number = 4 << 20;
+const BUFFER_BYTES_MAX: number = POOLED_BYTES_MAX;
 
 /** Indexes of the counters, which wrap around after 2 ** 32 requests. */
 const BELL = 0;

@@ -10,7 +10,7 @@ import { withFeatureLevel, type SnapshotMeta } from "../../core/raft/message.ts"
 import type { RecoveredLog } from "../../core/raft/ready.ts";
 import { EngineError, fromWire, invalidArgument } from "../../errors.ts";
 import { assert } from "../../core/assert.ts";
-import { AppendGatherer, recordBytes, type Gathered } from "../log/append-gatherer.ts";
+import { AppendGatherer, recordBytes, type Gathered, APPENDS_IN_FLIGHT_DEFAULT } from "../log/append-gatherer.ts";
 import { CallTimer } from "../../core/time-histogram.ts";
 import type { DiskGauges, DiskPort, DiskProgress, DiskReply, DiskRequest, DiskValue, RecoveredWire } from "./disk-protocol.ts";
 import { IDENTITY_BYTES_MAX } from "../identity-file.ts";
@@ -119,7 +119,7 @@ class PortStorage implements Storage {
   constructor(options: OpenStorageOptions) {
     this.#port = options.port;
     this.#onProgress = options.onProgress;
-    this.#appendsInFlightMax = options.appendsInFlightMax ?? 2;
+    this.#appendsInFlightMax = options.appendsInFlightMax ?? APPENDS_IN_FLIGHT_DEFAULT;
     this.#gatheredBytesMax = options.gatheredBytesMax ?? GATHERED_BYTES_MAX;
     this.#tail = options.tailHost && new LentTail(options.tailHost, (report, onAnswer) => this.#report(report, onAnswer));
     this.failed = new Promise((resolve) => (this.#settleFailed = resolve));

@@ -8,6 +8,7 @@
  */
 import { asEngineError, EngineError, invalidArgument, namingLimit } from "../../../errors.ts";
 import type { Timer } from "../../../host/clock.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../../host/backoff.ts";
 import { toTargetInterval } from "../../calls/arguments.ts";
 import { checkNumber, checkOptions, checkSignal, checkTimeout, followSignal, isKey } from "../../checks.ts";
 import type { CallOptions, KeyValue, Revision, Target } from "../../kv.ts";
@@ -133,7 +134,7 @@ export class FollowedRange {
 
   #admit(): void {
     if (this.#readers.size + this.#waiters.size < READERS_MAX) return;
-    const details = { limit: "viewReaders", max: READERS_MAX, retryAfterMs: 100 };
+    const details = { limit: "viewReaders", max: READERS_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
     throw new EngineError("OVERLOADED", `${READERS_MAX} callers wait for this view already`, details);
   }
 

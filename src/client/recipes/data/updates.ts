@@ -6,6 +6,7 @@
 import { mapKey } from "../../../core/bytes.ts";
 import { EngineError, invalidArgument, namingLimit } from "../../../errors.ts";
 import type { Timer } from "../../../host/clock.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../../host/backoff.ts";
 import { leaseIdOf, toBytes, toKey } from "../../calls/arguments.ts";
 import { checkFlag, checkOptions, checkSignal, checkTimeout, describeValue } from "../../checks.ts";
 import type { Recipes } from "../../client.ts";
@@ -48,7 +49,7 @@ export class Updates {
     if (typeof change !== "function") throw invalidArgument("change", `it must be a function, not ${describeValue(change)}`);
     const checked = checkUpdate(options);
     if (this.#count >= UPDATES_MAX) {
-      const details = { limit: "updates", max: UPDATES_MAX, retryAfterMs: 100 };
+      const details = { limit: "updates", max: UPDATES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
       throw new EngineError("OVERLOADED", `${UPDATES_MAX} updates are waiting already`, details);
     }
     // Copy the key, because the caller may mutate it while this call waits.

@@ -21,7 +21,7 @@
 import { assert } from "../../assert.ts";
 import type { BatchSession } from "../../batch.ts";
 import { dueAfter } from "./lease-table.ts";
-import { ANSWER_OVERHEAD_BYTES, ANSWERS_BYTES_MAX, SESSION_SLOTS_MAX, SESSIONS_MAX } from "../limits.ts";
+import { ANSWER_OVERHEAD_BYTES, ANSWERS_BYTES_MAX, SESSION_SLOTS_MAX, SESSIONS_MAX, COMMANDS_MAX } from "../limits.ts";
 
 /** The possible verdicts on a command. */
 export const SESSION_APPLY = 0;
@@ -39,7 +39,7 @@ const CAPACITY_MIN = 64;
  * The highest valid sequence number, chosen so that the numbers of the remaining commands in its
  * batch are still safe integers.
  */
-export const SEQUENCE_MAX: number = Number.MAX_SAFE_INTEGER - 65_536;
+export const SEQUENCE_MAX: number = Number.MAX_SAFE_INTEGER - COMMANDS_MAX;
 const NO_BYTES = new Uint8Array(0);
 
 /** The immutable body of a cached result, as a node in the list of all such bodies. */

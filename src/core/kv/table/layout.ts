@@ -59,7 +59,7 @@ export const DELETION_NEXT: number = RECORD_CREATE_LOW;
 export const FLAG_LEASE: number = 1 << 29;
 /**
  * The bit position of the cause in word 2 of a record. The cause is 0 for a put, otherwise 1 plus
- * its position in DELETION_CAUSES.
+ * its position in CAUSES (event-queue.ts).
  */
 export const CAUSE_SHIFT = 30;
 export const VALUE_BYTES_MASK: number = FLAG_LEASE - 1;

@@ -21,7 +21,7 @@ import { EVENT_BYTES, RECORD_OVERHEAD_BYTES } from "./logical-bytes.ts";
 import { assert } from "../../assert.ts";
 import type { DeletionCause, RecordRef, Table, TableCursor } from "./table.ts";
 import type { KeyInterval } from "../../bytes.ts";
-import { EventQueue } from "./event-queue.ts";
+import { EventQueue, CAUSES } from "./event-queue.ts";
 import { hashKey } from "./key-hash.ts";
 import { INDEX_KEYS_MAX, KeyIndex } from "./key-index.ts";
 import { KeyOrder } from "./key-order.ts";
@@ -62,7 +62,6 @@ import { SharedControl } from "./shared-control.ts";
 import { Slabs } from "./slabs.ts";
 import { PackedCursor } from "./table-cursor.ts";
 
-const DELETION_CAUSES: readonly DeletionCause[] = ["request", "expiry", "revocation"];
 const NO_VALUE = new Uint8Array(0);
 /** Maximum number of unlinked allocations that can wait for the readers to be notified. */
 const UNLINKED_MAX = 4096;
@@ -189,7 +188,7 @@ export class PackedTable implements Table {
     const at = this.#index.find(key, hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh));
     const before = at === 0 ? 0 : this.#word(at, KEY_HEAD);
     assert(before !== 0 && this.#isPut(before), "a key that is deleted is live");
-    const ref = this.#allocateRecord(NO_VALUE, undefined, DELETION_CAUSES.indexOf(record.cause) + 1, revision, 0, 0);
+    const ref = this.#allocateRecord(NO_VALUE, undefined, CAUSES.indexOf(record.cause) + 1, revision, 0, 0);
     this.#supersede(at, before, ref);
     this.#live--;
     this.#order.setLive(at, false);
@@ -240,7 +239,7 @@ export class PackedTable implements Table {
 
   deletionCause(ref: RecordRef): DeletionCause | undefined {
     const cause = this.#word(ref, RECORD_VALUE_BYTES) >>> CAUSE_SHIFT;
-    return cause === 0 ? undefined : DELETION_CAUSES[cause - 1];
+    return cause === 0 ? undefined : CAUSES[cause - 1];
   }
 
   previous(ref: RecordRef): RecordRef {
