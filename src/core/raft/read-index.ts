@@ -15,9 +15,9 @@ import type { ReadIndex, ReadIndexReply } from "./message.ts";
 import { PENDING_READS_MAX } from "./options.ts";
 import { agreedValue } from "./quorum.ts";
 import type { RaftState } from "./state.ts";
-import type { ReadBatch, Round } from "./read-queue.ts";
+import type { ReadIndexBatch, Round } from "./read-queue.ts";
 
-const NO_BATCHES: readonly ReadBatch[] = [];
+const NO_BATCHES: readonly ReadIndexBatch[] = [];
 
 /** Enqueues a local read. If too many reads are pending, it completes with undefined. */
 export function requestRead(state: RaftState, requestId: number): void {
@@ -63,13 +63,13 @@ export function flushReads(state: RaftState): void {
     const requestId = reads.nextForwardId++;
     const batches = reads.waiting;
     reads.waiting = [];
-    reads.forwards.set(requestId, { askedAt: (batches[0] as ReadBatch).askedAt, batches });
+    reads.forwards.set(requestId, { askedAt: (batches[0] as ReadIndexBatch).askedAt, batches });
     state.send({ kind: "ReadIndex", from: state.id, to: state.leader, term: state.term, requestId });
   }
 }
 
 /** Broadcasts a heartbeat. The reads in `batches` complete once a quorum has confirmed it. */
-export function startRound(state: RaftState, batches: readonly ReadBatch[] = NO_BATCHES): void {
+export function startRound(state: RaftState, batches: readonly ReadIndexBatch[] = NO_BATCHES): void {
   const { reads, now, id: from, term } = state;
   const round = ++state.round;
   const clockMs = state.leaseClock.told(now);
@@ -104,8 +104,8 @@ export function confirmRounds(state: RaftState): void {
 export function expireReads(state: RaftState): void {
   const { reads, now } = state;
   const before = now - state.timing.electionTimeoutMs;
-  while (reads.waiting.length > 0 && (reads.waiting[0] as ReadBatch).askedAt <= before) {
-    answer(state, [reads.waiting.shift() as ReadBatch], undefined);
+  while (reads.waiting.length > 0 && (reads.waiting[0] as ReadIndexBatch).askedAt <= before) {
+    answer(state, [reads.waiting.shift() as ReadIndexBatch], undefined);
   }
   while (reads.rounds.length > 0 && oldest(reads.rounds[0] as Round) <= before)
     answer(state, (reads.rounds.shift() as Round).batches, undefined);
@@ -120,7 +120,7 @@ export function expireReads(state: RaftState): void {
 export function readDeadline(state: RaftState): number {
   const { reads, timing } = state;
   let askedAt = Number.POSITIVE_INFINITY;
-  if (reads.waiting.length > 0) askedAt = (reads.waiting[0] as ReadBatch).askedAt;
+  if (reads.waiting.length > 0) askedAt = (reads.waiting[0] as ReadIndexBatch).askedAt;
   if (reads.rounds.length > 0) askedAt = Math.min(askedAt, oldest(reads.rounds[0] as Round));
   for (const forward of reads.forwards.values()) {
     askedAt = Math.min(askedAt, forward.askedAt);
@@ -147,7 +147,7 @@ export function failReadsUnderWay(state: RaftState): void {
   if (reads.waiting.length > 0) state.flushNeeded = true;
 }
 
-function waitingBatch(state: RaftState): ReadBatch {
+function waitingBatch(state: RaftState): ReadIndexBatch {
   const { waiting } = state.reads;
   let batch = waiting.at(-1);
   if (batch?.askedAt !== state.now) {
@@ -162,7 +162,7 @@ function oldest(round: Round): number {
 }
 
 /** Completes reads. An undefined index is reported only to local reads, and peers are left to time out. */
-function answer(state: RaftState, batches: readonly ReadBatch[], index: number | undefined): void {
+function answer(state: RaftState, batches: readonly ReadIndexBatch[], index: number | undefined): void {
   for (const batch of batches) {
     for (const requestId of batch.own) state.readStates.push({ requestId, index });
     if (index !== undefined) {

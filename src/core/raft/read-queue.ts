@@ -2,7 +2,7 @@
 import type { MemberId } from "./configuration.ts";
 
 /** Reads that arrived at the same time. */
-export interface ReadBatch {
+export interface ReadIndexBatch {
   readonly askedAt: number;
   /** Local reads, by the caller's request IDs. */
   readonly own: number[];
@@ -16,12 +16,12 @@ export interface Round {
   readonly sentAt: number;
   /** The commit index when the round was sent. */
   readonly index: number;
-  readonly batches: readonly ReadBatch[];
+  readonly batches: readonly ReadIndexBatch[];
 }
 
 interface Forward {
   readonly askedAt: number;
-  readonly batches: readonly ReadBatch[];
+  readonly batches: readonly ReadIndexBatch[];
 }
 
 /**
@@ -29,7 +29,7 @@ interface Forward {
  * the leader's response.
  */
 export class ReadQueue {
-  waiting: ReadBatch[] = [];
+  waiting: ReadIndexBatch[] = [];
   rounds: Round[] = [];
   readonly forwards: Map<number, Forward> = new Map();
   /** The number of reads in all stages, at most PENDING_READS_MAX. */
