@@ -223,7 +223,9 @@ test("a client survives random frames and corrupted traffic from a server", asyn
           client.serverStream(Flood, Buffer.alloc(10), { timeoutMs: 200 })[Symbol.asyncIterator]().next(),
           stream[Symbol.asyncIterator]().next(),
         ]);
-        assert.equal(results.length, 3);
+        // The client contains its own bugs, so they only show in the errors of its calls.
+        for (const result of results)
+          if (result.status === "rejected") assert.doesNotMatch(String(result.reason), /INTERNAL_ERROR: internal error/);
         await client.close();
         assert.equal(client.calls, 0);
         assert.equal(client.connections, 0);

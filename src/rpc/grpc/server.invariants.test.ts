@@ -139,9 +139,10 @@ test("an assertion that fails while frames are processed is reported, and the se
       if (path === Hang.path) throw new InvariantError("admission is correct");
     },
   };
-  const { server, port, seen } = await startServer(context, { admission });
+  const failures: unknown[] = [];
+  const { server, port } = await startServer(context, { admission, onHandlerFailure: (error) => failures.push(error) });
   await assert.rejects(startClient(context, port).unary(Hang, REQUEST));
-  assert.ok(seen.failures[0] instanceof InvariantError);
+  assert.ok(failures[0] instanceof InvariantError);
   assert.equal(server.connections, 0);
   assert.deepEqual(await startClient(context, port).unary(Echo, REQUEST), REQUEST);
 });

@@ -31,7 +31,12 @@ export async function startServer(
   options: ListeningServerOptions = {},
 ): Promise<{ server: RpcServer; port: number; seen: Seen }> {
   const seen: Seen = { cancelled: 0, failures: [] };
-  const server = new ListeningServer({ onHandlerFailure: (error) => seen.failures.push(error), ...options });
+  const onHandlerFailure = (error: unknown, path: string): void => {
+    // An internal error only closes its connection, which a test of hostile input would accept.
+    if (path === "") throw error;
+    seen.failures.push(error);
+  };
+  const server = new ListeningServer({ onHandlerFailure, ...options });
   server.add(Echo, (request) => request);
   server.add(
     Hang,
