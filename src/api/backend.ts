@@ -19,9 +19,9 @@ import type { Consistency } from "../client/kv.ts";
 import { internalsOf, type EngineInternals } from "../client/opening/engine-internals.ts";
 import { memoryBounds, type MemoryBounds } from "../client/options/memory-bounds.ts";
 import type { FeedEntry } from "../client/watches/feed-entry.ts";
-import { FeedMember, type WatchReader } from "../client/watches/feed-member.ts";
-import type { WatchFeed } from "../client/watches/feed.ts";
-import type { LocalWatches, WatchOrder } from "../client/watches/watches.ts";
+import { FeedMember } from "../client/watches/feed-member.ts";
+import type { WatchFeed, WatchOrder, WatchReader } from "../client/watches/feed.ts";
+import type { LocalWatches } from "../client/watches/watches.ts";
 import type { CallPeer } from "../rpc/index.ts";
 import { WaitingRequests } from "./waiting-requests.ts";
 import { AnswerRoom } from "./answer-room.ts";
@@ -206,12 +206,12 @@ export class Backend {
         return reply;
       },
       keep: (bytes) => {
-        const isKept = answers.keep(bytes);
+        const isKept = answers.budget.reserveFairly(bytes);
         if (isKept) keptBytes += bytes;
         return isKept;
       },
       release: () => {
-        answers.give(keptBytes);
+        answers.budget.release(keptBytes);
         keptBytes = 0;
         calls.tell({ kind: "cancel", call: pin });
       },
@@ -221,7 +221,7 @@ export class Backend {
       return await RangePages.open(request, source, bytesMax);
     } finally {
       // A single-page response is sent right away, and the sender accounts for its bytes.
-      answers.give(bytesMax);
+      answers.budget.release(bytesMax);
     }
   }
 

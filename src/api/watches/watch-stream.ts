@@ -7,18 +7,18 @@ import { compareBytes } from "../../core/bytes.ts";
 import { withShortBounds } from "../../core/kv/limits.ts";
 import type { Timer } from "../../host/clock.ts";
 import { LongMessage, type DuplexStream } from "../../rpc/index.ts";
+import { assert } from "../../core/assert.ts";
 import { ETCD_ERRORS, etcdError, wireError } from "../etcd-errors.ts";
 import type { ServiceAnswer } from "../handlers.ts";
 import { isOpenEnd, readInterval } from "../intervals.ts";
 import { NO_ID, type ProtoMessage, type MessageInit } from "../schema/messages.ts";
 import type { ServiceContext } from "../service-context.ts";
 import type { LongRevision } from "../long-revision.ts";
-import { StreamWatch } from "./client-watch.ts";
+import { StreamWatch, type CreateRequest, type Creation, type StreamWatchOwner } from "./client-watch.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { WatchRights } from "../../client/watches/judged-watch.ts";
 
 type WireWatchRequest = ProtoMessage<"etcdserverpb.WatchRequest">;
-export type CreateRequest = ProtoMessage<"etcdserverpb.WatchCreateRequest">;
 type ResponseInit = MessageInit<"etcdserverpb.WatchResponse">;
 /** The call that a WatchStream serves. */
 export type WatchCall = DuplexStream<WireWatchRequest, ServiceAnswer<"etcdserverpb.WatchResponse">>;
@@ -43,13 +43,7 @@ const ANSWERED_KEPT = 1_024;
 
 const ALL = Uint8Array.of(0);
 
-/** A request's watch and, once known, its response. */
-export interface Creation {
-  readonly watch: StreamWatch | undefined;
-  response: ResponseInit | undefined;
-}
-
-export class WatchStream {
+export class WatchStream implements StreamWatchOwner {
   readonly context: ServiceContext;
   readonly rights: WatchRights;
   readonly #call: WatchCall;
@@ -313,8 +307,9 @@ export class WatchStream {
    */
   async sendLong(before: Uint8Array, revision: LongRevision): Promise<void> {
     this.#waiting ??= [];
-    this.#held = [];
     try {
+      assert(this.#held === undefined, "a stream sends one large response at a time");
+      this.#held = [];
       await this.#call.sendLong(new LongMessage(before.length + revision.bytes, this.#piecesOf(before, revision)));
     } catch (error) {
       this.fail(error);
@@ -345,7 +340,9 @@ export class WatchStream {
 
   /** Sends a response in three parts, the last of which may be large and is shared with other responses. */
   sendParts(first: Uint8Array, second: Uint8Array, third: Uint8Array): void {
-    if (!this.#isEnded && !this.#call.sendParts(first, second, third)) this.#wait();
+    if (this.#isEnded) return;
+    assert(this.#held === undefined, "nothing is sent in the middle of a large response");
+    if (!this.#call.sendParts(first, second, third)) this.#wait();
   }
 
   /** Returns whether the stream is writable. If not, the watch is woken once it is. */

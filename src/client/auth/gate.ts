@@ -15,8 +15,10 @@ import { Accounts } from "../../core/kv/accounts/accounts.ts";
 import { parseAsciiJson } from "../../core/kv/accounts/ascii-json.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import { isJudged, judge, NEEDS_ADMIN, type Need } from "../../core/kv/accounts/judge.ts";
-import { assertInvariant, EngineError } from "../../errors.ts";
+import { EngineError } from "../../errors.ts";
 import type { AccountsDoubt, AccountsNews, CallId, ToNode } from "../../node/context/boundary.ts";
+import { assert } from "../../core/assert.ts";
+import { RETRY_AFTER_QUEUE_MS } from "../../host/backoff.ts";
 import { denialError } from "../calls/account-errors.ts";
 import type { EngineContext } from "../calls/call-context.ts";
 import { copyOf } from "../calls/calls.ts";
@@ -189,7 +191,7 @@ export class Gate {
     const kind = caller === undefined ? "logins" : this.isAdmin(caller) ? "admins" : caller.user === "" ? "strangers" : "users";
     const max = WAITING_MAX[kind];
     if (this.#waiting[kind] >= max) {
-      const details = { limit: "judgedCalls", max, retryAfterMs: 100 };
+      const details = { limit: "judgedCalls", max, retryAfterMs: RETRY_AFTER_QUEUE_MS };
       throw new EngineError("OVERLOADED", `${max} calls already wait until their rights are known`, details);
     }
     this.#waiting[kind]++;
@@ -277,8 +279,7 @@ export class Gate {
     if (news.kind === "caughtUp") this.#doubt = "none";
     else if (news.kind === "copy") {
       this.accounts = new Accounts();
-      for (const text of news.texts)
-        assertInvariant(this.accounts.restore(parseAsciiJson(text)), "a copy of accounts can be read");
+      for (const text of news.texts) assert(this.accounts.restore(parseAsciiJson(text)), "a copy of accounts can be read");
       this.#doubt ??= news.doubt;
       this.#noteChange();
     } else {

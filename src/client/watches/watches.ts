@@ -16,11 +16,14 @@ import { toTargetInterval } from "../calls/arguments.ts";
 import type { EngineContext } from "../calls/call-context.ts";
 import type { Target } from "../kv.ts";
 import type { Watch, WatchOptions } from "../watch.ts";
-import { WatchFeed } from "./feed.ts";
+import { WatchFeed, type WatchOrder, type FeedOwner } from "./feed.ts";
 import type { FeedEntry } from "./feed-entry.ts";
-import { FeedMember } from "./feed-member.ts";
+import { FeedMember, type WatchRegistry } from "./feed-member.ts";
 import { LocalWatch } from "./local-watch.ts";
 import type { WatchRights } from "./judged-watch.ts";
+
+/** Default interval of progress notifications, which keep the resume revision of an idle watch ahead of compaction. */
+const WATCH_PROGRESS_INTERVAL_MS_DEFAULT = 10_000;
 
 const KNOWN_WATCH: ReadonlySet<string> = new Set(["fromRevision", "initial", "prevKv", "only", "onGap", "progressMs", "signal"]);
 /**
@@ -46,11 +49,8 @@ const PLAIN_LIST_MAX = 16;
 const PAY_MS = 20;
 const RETRY_MS = 1_000;
 
-/** Which events a watch wants, and where it starts. */
-export type WatchOrder = Omit<ToNode & { readonly kind: "watch" }, "kind" | "call" | "creditBytes">;
-
 /** One per engine. */
-export class LocalWatches {
+export class LocalWatches implements FeedOwner, WatchRegistry {
   /** Bytes buffered in all feeds' logs beyond the node's credit, and the limit on them. */
   bytes = 0;
   bytesMax: number = WATCHES_BYTES_MAX;
@@ -99,7 +99,15 @@ export class LocalWatches {
   /** Without `rights`, the watch runs as the application. */
   watch(target: Target, options: WatchOptions = {}, rights?: WatchRights): Watch {
     checkOptions(options, KNOWN_WATCH, "options");
-    const { fromRevision, initial = false, prevKv = false, only, onGap = "throw", progressMs = 10_000, signal } = options;
+    const {
+      fromRevision,
+      initial = false,
+      prevKv = false,
+      only,
+      onGap = "throw",
+      progressMs = WATCH_PROGRESS_INTERVAL_MS_DEFAULT,
+      signal,
+    } = options;
     checkNumber(fromRevision, "fromRevision", { min: 1 });
     checkNumber(progressMs, "progressMs", { min: 0, integer: false });
     checkChoice(only, "only", ["puts", "deletes"]);

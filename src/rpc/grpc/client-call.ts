@@ -7,11 +7,11 @@ import { bytesOf, MessageReader, WAITING_MESSAGE_BYTES, writeMessage, type Messa
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
-import type { RpcCallOptions, CallOwner } from "./call-options.ts";
+import type { RpcCallOptions } from "./call-options.ts";
 import type { ClientConnection } from "./client-connection.ts";
 import type { Expiring } from "./deadlines.ts";
 import { MessageQueue } from "./inbox.ts";
-import type { MemoryBudget } from "../http2/memory-budget.ts";
+import type { ByteBudget } from "../../host/byte-budget.ts";
 import type { Method } from "./method.ts";
 import { errorOfHead, responseHeadOf } from "./response-head.ts";
 import { errorOfReset, RpcError, GrpcStatus, statusOfHttp } from "./status.ts";
@@ -19,6 +19,20 @@ import { formatTimeout } from "./timeout.ts";
 
 /** Maximum number of attempts per call. */
 const ATTEMPTS_MAX = 4;
+
+/** A call's interface to its client. */
+export interface CallOwner {
+  readonly messageBytesMax: number;
+  /** Budget for requests that are waiting for a connection. */
+  readonly sendMemory: ByteBudget;
+  /** Assigns the call to a connection, now or later. */
+  dispatch(call: AnyClientCall): void;
+  /** Notifies the client that the call has settled. */
+  onSettled(call: AnyClientCall): void;
+}
+
+/** A call of any method, for code that does not depend on message types. */
+export type AnyClientCall = ClientCall<any, any>;
 
 /**
  * A call in progress. Iterate over it to read a response stream, and use `send` to write a request
@@ -49,7 +63,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
    */
   #earlyHeld = 0;
   /** The budget for unread messages, and how many bytes this call holds in it. */
-  #memory: MemoryBudget | undefined = undefined;
+  #memory: ByteBudget | undefined = undefined;
   #held = 0;
   #requestEnded = false;
   #attempts = 0;
@@ -75,7 +89,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
           // counted.
           if (this.#held === 0) return;
           this.#held -= messageBytes;
-          this.#memory!.give(messageBytes);
+          this.#memory!.release(messageBytes);
         },
         () => this.cancel(),
       );
@@ -247,7 +261,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
 
   /** Charges the budget for a message that is waiting to be read or for its call to end. */
   #hold(bytes: number): boolean {
-    if (this.#memory!.take(bytes)) {
+    if (this.#memory!.reserve(bytes)) {
       this.#held += bytes;
       return true;
     }
@@ -262,7 +276,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     this.#reader?.release();
     if (reset.unprocessed && !this.#headReceived && this.#hasOneRequest && this.#attempts < ATTEMPTS_MAX) {
       this.#stream = undefined;
-      this.#owner.sendMemory.takeAnyway(this.#earlyBytes);
+      this.#owner.sendMemory.forceReserve(this.#earlyBytes);
       this.#earlyHeld = this.#earlyBytes;
       this.#owner.dispatch(this);
       return;
@@ -293,7 +307,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
 
   #giveEarly(): void {
     if (this.#earlyHeld === 0) return;
-    this.#owner.sendMemory.give(this.#earlyHeld);
+    this.#owner.sendMemory.release(this.#earlyHeld);
     this.#earlyHeld = 0;
   }
 
@@ -307,7 +321,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     const bytes = bytesOf(encoded);
     if (end) this.#requestEnded = true;
     if (this.#stream === undefined) {
-      if (!this.#owner.sendMemory.take(bytes.length)) {
+      if (!this.#owner.sendMemory.reserve(bytes.length)) {
         this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many bytes wait for a connection", { mayHaveRun: false }));
         return;
       }
@@ -323,7 +337,6 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (this.#isSettled) return;
     this.#isSettled = true;
     this.#error = error;
-    this.#forgetRequest();
     if (this.#onAbort !== undefined) this.options?.signal?.removeEventListener("abort", this.#onAbort);
     const stream = this.#stream;
     if (stream !== undefined && !stream.isClosed && !(stream.localEnded && stream.remoteEnded)) {
@@ -331,8 +344,14 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       // be correct, but peers handle CANCEL better.
       stream.reset(Http2ErrorCode.CANCEL);
     }
-    this.#reader?.release();
-    this.#memory?.give(this.#held);
+    // Timers and abort signals settle calls too, so a failed assertion must not propagate.
+    try {
+      this.#forgetRequest();
+      this.#reader?.release();
+      this.#memory?.release(this.#held);
+    } catch (failure) {
+      stream?.connection.abort(failure);
+    }
     this.#held = 0;
     this.#owner.onSettled(this);
     this.#inbox?.end(error);

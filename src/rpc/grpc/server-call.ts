@@ -6,6 +6,8 @@
  * trailers or by cancellation (a reset, its deadline or a lost connection). After that, anything
  * that its handler does is ignored.
  */
+import { assert } from "../../core/assert.ts";
+import type { HeaderTemplate } from "../hpack/encoder.ts";
 import {
   SEND_BYTES_HIGH,
   bytesOf,
@@ -19,16 +21,15 @@ import type { HeaderBlock } from "../hpack/header-field.ts";
 import { Http2ErrorCode } from "../http2/protocol.ts";
 import { WRITABLE_BYTES } from "../http2/sender.ts";
 import type { Stream, StreamListener, StreamReset } from "../http2/stream.ts";
-import type { MemoryBudget } from "../http2/memory-budget.ts";
+import type { ByteBudget } from "../../host/byte-budget.ts";
 import { TICKET_ITEM_BYTES, UNAUTHENTICATED_MESSAGES_MAX, type Ticket } from "./admission.ts";
-import type { Expiring } from "./deadlines.ts";
+import type { Expiring, Deadlines } from "./deadlines.ts";
 import { MessageQueue, type MessageListener } from "./inbox.ts";
 import { Later, type LaterListener } from "./later-response.ts";
 import { LongMessage, writeLongMessage } from "./long-message.ts";
 import type { DuplexStream, Registration } from "./handler.ts";
 import type { CallPeer } from "./peer.ts";
 import { requestHeadOf } from "./request-head.ts";
-import type { ServerSession } from "./server-session.ts";
 import { errorOfReset, RpcError, GrpcStatus, statusOfFailure } from "./status.ts";
 import { statusFields } from "./status-fields.ts";
 
@@ -36,16 +37,28 @@ import { statusFields } from "./status-fields.ts";
 const CONGESTED_BYTES: number = 1 << 20;
 const UNDECODABLE = Symbol("undecodable");
 
+/** A call's interface to the session of its connection. */
+export interface CallSession {
+  readonly head: HeaderTemplate;
+  readonly okTrailers: HeaderTemplate;
+  readonly messageBytesMax: number;
+  readonly deadlines: Deadlines;
+  readonly peer: CallPeer;
+  onHandlerStart(): void;
+  onHandlerEnd(): void;
+  onHandlerFailure(error: unknown, path: string): void;
+}
+
 /** A call of any kind. Handlers see it through the interface for their kind. */
 export class ServerCall implements StreamListener, MessageSink, Expiring, LaterListener, DuplexStream<unknown, unknown> {
   deadlineAtMs: number = Number.POSITIVE_INFINITY;
   heapIndex = -1;
   readonly #stream: Stream;
-  readonly #session: ServerSession;
+  readonly #session: CallSession;
   readonly #registration: Registration;
   readonly #block: HeaderBlock;
   readonly #reader: MessageReader;
-  readonly #memory: MemoryBudget;
+  readonly #memory: ByteBudget;
   /** Set if the call is unauthenticated. */
   readonly #ticket: Ticket | undefined;
   #headSent = false;
@@ -82,14 +95,14 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   /** `heldBytes` were already taken from `memory`. The call gives them back at the end. */
   constructor(
     stream: Stream,
-    session: ServerSession,
+    session: CallSession,
     registration: Registration,
     block: HeaderBlock,
     {
       memory,
       heldBytes,
       ticket,
-    }: { readonly memory: MemoryBudget; readonly heldBytes: number; readonly ticket: Ticket | undefined },
+    }: { readonly memory: ByteBudget; readonly heldBytes: number; readonly ticket: Ticket | undefined },
   ) {
     this.#memory = memory;
     this.#ticket = ticket;
@@ -111,7 +124,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     if (this.#registration.method.kind === "bidi") {
       this.#inbox = new MessageQueue(
         (windowBytes, messageBytes) => {
-          this.#memory.give(messageBytes);
+          this.#memory.release(messageBytes);
           this.#stream.consumed(windowBytes);
         },
         () => {},
@@ -202,9 +215,9 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   /** Charges the budget for a message that is waiting for its handler or for the end of its request. */
   #hold(bytes: number): boolean {
-    if (this.#memory.take(bytes)) return true;
+    if (this.#memory.reserve(bytes)) return true;
     // Ending the call releases these bytes too, so reserve them now, briefly exceeding the limit.
-    this.#memory.takeAnyway(bytes);
+    this.#memory.forceReserve(bytes);
     this.#reject(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many messages wait at the same time"));
     return false;
   }
@@ -221,7 +234,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #releaseRequest(): void {
     this.#request = undefined;
     if (this.#heldRequestBytes === 0) return;
-    this.#memory.give(this.#heldRequestBytes);
+    this.#memory.release(this.#heldRequestBytes);
     this.#heldRequestBytes = 0;
   }
 
@@ -274,6 +287,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   #run(first: unknown): void {
+    assert(!this.#isHandling, "a call runs its handler once");
     this.#isHandling = true;
     this.#session.onHandlerStart();
     let result: unknown;
@@ -333,13 +347,18 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #onHandlerEnd(): void {
     if (!this.#isHandling) return;
     this.#isHandling = false;
-    this.#session.onHandlerEnd();
-    if (this.#isSettled) this.#releaseCall();
+    try {
+      this.#session.onHandlerEnd();
+      if (this.#isSettled) this.#releaseCall();
+    } catch (error) {
+      this.#stream.connection.abort(error);
+    }
   }
 
   #releaseCall(): void {
-    this.#memory.give(this.#heldBytes);
+    const bytes = this.#heldBytes;
     this.#heldBytes = 0;
+    this.#memory.release(bytes);
   }
 
   #respond(response: unknown): void {
@@ -396,11 +415,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
    */
   #breakOff(error: unknown): void {
     this.#session.onHandlerFailure(error, this.#registration.method.path);
-    try {
-      this.#stream.reset(Http2ErrorCode.INTERNAL_ERROR);
-    } catch {
-      this.#stream.connection.destroy(Http2ErrorCode.INTERNAL_ERROR, "us", "an answer could not be written");
-    }
+    this.#stream.reset(Http2ErrorCode.INTERNAL_ERROR);
     this.#cancel(new RpcError(GrpcStatus.INTERNAL, "the response could not be written", { cause: error }));
   }
 
@@ -516,6 +531,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
 
   #sendStatus(error: RpcError): void {
     try {
+      assert(!this.#isSettled, "a call sends one status");
       const fields = statusFields(error);
       if (this.#headSent) {
         this.#stream.end(undefined, fields);
@@ -553,15 +569,20 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #settle(error: RpcError | undefined): void {
     this.#isSettled = true;
     if (this.heapIndex >= 0) this.#session.deadlines.remove(this);
-    this.#reader.release();
     this.#cancelCallbacks = undefined;
     const waiters = this.#writableWaiters;
     this.#writableWaiters = undefined;
     if (waiters !== undefined) for (const waiter of waiters) waiter.resolve();
-    this.#releaseRequest();
     this.#endInbox(error);
-    this.#inbox?.drop();
     if (!this.#returnedPromise) this.#onHandlerEnd();
-    if (!this.#isHandling) this.#releaseCall();
+    // Timers and promise callbacks end calls too, so a failed assertion must not propagate.
+    try {
+      this.#reader.release();
+      this.#releaseRequest();
+      this.#inbox?.drop();
+      if (!this.#isHandling) this.#releaseCall();
+    } catch (failure) {
+      this.#stream.connection.abort(failure);
+    }
   }
 }

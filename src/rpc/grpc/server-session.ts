@@ -1,5 +1,6 @@
 /** Per-connection state of the gRPC server: what its calls share, and how many handlers are running. */
 import { TLSSocket } from "node:tls";
+import { assert } from "../../core/assert.ts";
 import { createHeaderTemplate, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import type { Http2Connection } from "../http2/connection.ts";
@@ -10,11 +11,11 @@ import { Http2ErrorCode } from "../http2/protocol.ts";
 import { PendingRequest, TICKET_REQUEST_BYTES, type AdmissionControl, type RequestHeaders, type Ticket } from "./admission.ts";
 import type { Deadlines } from "./deadlines.ts";
 import { HttpExchange, httpHeaderOf, type HttpRequestListener } from "./http-exchange.ts";
-import { MemoryBudget } from "../http2/memory-budget.ts";
+import { ByteBudget } from "../../host/byte-budget.ts";
 import { callPeerOf, type CallPeer } from "./peer.ts";
 import { requestHeadOf } from "./request-head.ts";
 import type { Registration } from "./handler.ts";
-import { ServerCall } from "./server-call.ts";
+import { ServerCall, type CallSession } from "./server-call.ts";
 import { encodeStatusMessage, GrpcStatus } from "./status.ts";
 
 const HEAD: readonly string[] = [":status", "200", "content-type", "application/grpc"];
@@ -38,7 +39,7 @@ export interface SessionOwner {
   readonly messageBytesMax: number;
   readonly bodyBytesMax: number;
   readonly connectionMemoryBytesMax: number;
-  readonly memory: MemoryBudget;
+  readonly memory: ByteBudget;
   readonly callsMax: number;
   readonly requestTimeoutMs: number;
   readonly onHttpRequest: HttpRequestListener | undefined;
@@ -49,10 +50,10 @@ export interface SessionOwner {
 }
 
 /** The state shared by the calls of one connection. */
-export class ServerSession {
+export class ServerSession implements CallSession {
   readonly head: HeaderTemplate = createHeaderTemplate(HEAD);
   readonly okTrailers: HeaderTemplate = createHeaderTemplate(OK_TRAILERS);
-  readonly memory: MemoryBudget;
+  readonly memory: ByteBudget;
   readonly messageBytesMax: number;
   readonly deadlines: Deadlines;
   readonly peer: CallPeer;
@@ -72,7 +73,7 @@ export class ServerSession {
     this.peer = callPeerOf(connection.socket);
     this.messageBytesMax = owner.messageBytesMax;
     this.deadlines = owner.deadlines;
-    this.memory = new MemoryBudget(owner.connectionMemoryBytesMax, owner.memory);
+    this.memory = new ByteBudget(owner.connectionMemoryBytesMax, owner.memory);
     // Streams that the client has reset no longer count as open, but their handlers may still be
     // running.
     this.#handlersMax = connection.limits.concurrentStreamsMax * 2;
@@ -84,6 +85,7 @@ export class ServerSession {
   }
 
   onHandlerEnd(): void {
+    assert(this.#running > 0, "only a running handler ends");
     this.#running--;
     this.#owner.running--;
   }
@@ -112,11 +114,13 @@ export class ServerSession {
     ticket.charge(TICKET_REQUEST_BYTES + block.listBytes);
     if (++this.#queued >= QUEUED_TICKETS_MAX) this.#connection.pause();
     void ticket.started.then(() => --this.#queued === 0 && this.#connection.resume());
-    void ticket.verdict.then((verdict) => {
-      if (stream.isClosed) return;
-      const limited = verdict === "authenticated" ? undefined : { ticket, isRejected: verdict === "rejected" };
-      pending.resume((hasEnded) => this.#open(stream, block, hasEnded, limited));
-    });
+    void ticket.verdict
+      .then((verdict) => {
+        if (stream.isClosed) return;
+        const limited = verdict === "authenticated" ? undefined : { ticket, isRejected: verdict === "rejected" };
+        pending.resume((hasEnded) => this.#open(stream, block, hasEnded, limited));
+      })
+      .catch((error: unknown) => this.#connection.abort(error));
     return pending;
   }
 
@@ -138,7 +142,7 @@ export class ServerSession {
   #open(stream: Stream, block: HeaderBlock, end: boolean, limited: Limited | undefined): StreamListener {
     if (limited === undefined) this.isTrusted = true;
     // The ticket accounts for an unauthenticated request.
-    const memory = limited === undefined ? this.memory : new MemoryBudget(Number.POSITIVE_INFINITY);
+    const memory = limited === undefined ? this.memory : new ByteBudget(Number.POSITIVE_INFINITY);
     const head = requestHeadOf(block);
     if (!head.isGrpc || head.method !== "POST") return this.#onOtherRequest(stream, block, end, { memory, limited });
     const owner = this.#owner;
@@ -170,7 +174,7 @@ export class ServerSession {
     if (timeoutMs !== undefined && Number.isNaN(timeoutMs))
       return this.#refuse(stream, GrpcStatus.INTERNAL, "a malformed grpc-timeout");
     const heldBytes = OPEN_CALL_BYTES + block.listBytes;
-    if (!memory.take(heldBytes))
+    if (!memory.reserve(heldBytes))
       return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "the open calls take too much memory");
     const call = new ServerCall(stream, this, registration, block, { memory, heldBytes, ticket: limited?.ticket });
     if (timeoutMs !== undefined) {
@@ -193,7 +197,7 @@ export class ServerSession {
     stream: Stream,
     block: HeaderBlock,
     end: boolean,
-    { memory, limited }: { readonly memory: MemoryBudget; readonly limited: Limited | undefined },
+    { memory, limited }: { readonly memory: ByteBudget; readonly limited: Limited | undefined },
   ): StreamListener {
     const { onHttpRequest } = this.#owner;
     const bodyBytesMax = limited?.ticket.bytesMax ?? this.#owner.bodyBytesMax;
@@ -203,7 +207,7 @@ export class ServerSession {
       return IGNORING_LISTENER;
     }
     const heldBytes = OPEN_CALL_BYTES + block.listBytes;
-    if (!memory.take(heldBytes)) {
+    if (!memory.reserve(heldBytes)) {
       stream.sendHeaders(createHeaderTemplate(BUSY_HEAD), undefined, true);
       return IGNORING_LISTENER;
     }

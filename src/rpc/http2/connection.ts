@@ -4,16 +4,17 @@
  * and `FrameRules` has the rules for each frame type.
  *
  * No input from the peer causes an exception. Either the frame is handled, or the stream is reset,
- * or the connection is closed with a GOAWAY.
+ * or the connection is closed with a GOAWAY. An exception, such as a failed assertion, is therefore
+ * a bug. It is caught where control enters the connection, and aborts that connection alone.
  */
 import type { Socket } from "node:net";
+import { assert } from "../../core/assert.ts";
 import { HpackDecoder } from "../hpack/decoder.ts";
 import type { HeaderBlock } from "../hpack/header-field.ts";
 import { TokenBucket } from "./token-bucket.ts";
 import { ClosedStreams } from "./closed-streams.ts";
 import { Http2Error } from "./errors.ts";
-import { Http2FrameReader } from "./frame-reader.ts";
-import { FrameRules } from "./frame-rules.ts";
+import { Http2FrameReader, type FrameSink } from "./frame-reader.ts";
 import type { Http2Limits } from "./limits.ts";
 import {
   CLIENT_PREFACE,
@@ -27,9 +28,16 @@ import {
 import { ReceiveWindow } from "./receive-window.ts";
 import { Sender } from "./sender.ts";
 import { IGNORING_LISTENER, type Http2ConnectionEvents } from "./connection-events.ts";
-import { Stream, type StreamListener, type StreamReset } from "./stream.ts";
+import { Stream, type StreamListener, type StreamReset, type StreamConnection } from "./stream.ts";
 import type { Turn } from "./turn-end-writes.ts";
 import { StreamTable } from "./stream-table.ts";
+
+/** Maximum number of unacknowledged PINGs, which a silent peer would otherwise accumulate. */
+const HTTP2_PINGS_IN_FLIGHT_MAX = 16;
+/** Decompression up to this ratio is not charged, because ordinary data stays below it. */
+const INFLATION_FREE_RATIO = 64;
+/** Decompressed bytes beyond the free ratio that count as one overhead frame. */
+const INFLATION_BYTES_PER_CHARGE: number = 256 << 10;
 
 /**
  * How long input is still read and discarded after a GOAWAY that closes the connection immediately.
@@ -41,7 +49,7 @@ export const LINGER_MS = 500;
  * Created once the socket is connected or, on a server, once the preface has been read. Sends its
  * SETTINGS immediately.
  */
-export class Http2Connection {
+export class Http2Connection implements StreamConnection {
   readonly socket: Socket;
   readonly isServer: boolean;
   readonly limits: Http2Limits;
@@ -87,6 +95,8 @@ export class Http2Connection {
     readonly limits: Http2Limits;
     readonly turn: Turn;
     readonly events: Http2ConnectionEvents;
+    /** Creates the receiver of the frames, which validates them and drives this connection. */
+    readonly createFrameSink: (connection: Http2Connection) => FrameSink;
   }) {
     const { socket, limits } = options;
     this.socket = socket;
@@ -104,7 +114,7 @@ export class Http2Connection {
         this.failStream(stream, Http2ErrorCode.ENHANCE_YOUR_CALM, "more data waits to be sent than the limit"),
     });
     this.receiveWindow = new ReceiveWindow(limits);
-    this.#reader = new Http2FrameReader(new FrameRules(this));
+    this.#reader = new Http2FrameReader(options.createFrameSink(this));
     socket.setNoDelay(true);
     socket.on("data", (chunk: Buffer) => this.receive(chunk));
     socket.on("drain", () => this.#onDrain());
@@ -121,8 +131,12 @@ export class Http2Connection {
   receive(chunk: Buffer): void {
     this.wasActive = true;
     if (this.isClosed) return;
-    this.#reader.push(chunk);
-    if (this.sender.isFlooded) this.#onFlooded();
+    try {
+      this.#reader.push(chunk);
+      if (this.sender.isFlooded) this.#onFlooded();
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   /** Server: applies backpressure. No further frame is processed until resume(). */
@@ -135,8 +149,12 @@ export class Http2Connection {
   resume(): void {
     if (!this.#reader.isPaused) return;
     this.wasActive = true;
-    this.#reader.resume();
-    if (!this.isClosed && !this.#reader.isPaused && !this.sender.isFlooded) this.socket.resume();
+    try {
+      this.#reader.resume();
+      if (!this.isClosed && !this.#reader.isPaused && !this.sender.isFlooded) this.socket.resume();
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   /** Client: whether a stream can be opened now. */
@@ -164,9 +182,9 @@ export class Http2Connection {
     return stream;
   }
 
-  /** Sends a PING and calls back when it is acknowledged. Does nothing if 16 are already outstanding. */
+  /** Sends a PING and calls back when it is acknowledged. Does nothing if too many are outstanding. */
   ping(onAnswer: () => void): void {
-    if (this.isClosed || this.#pings.length >= 16) return;
+    if (this.isClosed || this.#pings.length >= HTTP2_PINGS_IN_FLIGHT_MAX) return;
     this.#pings.push(onAnswer);
     const payload = Buffer.alloc(8);
     payload.writeUInt32BE(++this.#pingsSent % 0xffff_ffff, 4);
@@ -203,20 +221,35 @@ export class Http2Connection {
     this.socket.destroy();
   }
 
+  /** Reports an internal error and destroys the connection, whose state can no longer be trusted. */
+  abort(cause: unknown): void {
+    this.#events.onInternalError?.(cause);
+    if (!this.isClosed) this.#finish(new Http2Error(Http2ErrorCode.INTERNAL_ERROR, "us", "internal error", { cause }), "us");
+    this.socket.destroy();
+  }
+
   /** Writes everything that was queued in this event-loop iteration. */
   flush(): void {
     this.#isDirty = false;
     if (this.isClosed) return;
-    this.sender.pump();
-    this.sender.output.flush();
-    this.#isDirty = false;
+    try {
+      this.sender.pump();
+      this.sender.output.flush();
+      this.#isDirty = false;
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   /** Resets a stream without notifying its listener. */
   resetStream(stream: Stream, code: number): void {
     if (stream.isClosed || this.isClosed) return;
-    this.sender.rstStream(stream.id, code);
-    this.#removeStream(stream, true);
+    try {
+      this.sender.rstStream(stream.id, code);
+      this.#removeStream(stream, true);
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   /** Server: refuses a newly opened stream. The peer may retry, but only a limited number of times. */
@@ -242,12 +275,15 @@ export class Http2Connection {
   }
 
   /**
-   * Charges the peer for decompression, because a few bytes can cause a lot of work. Expansion up
-   * to 64 times is free, and each further 256 KiB counts as one overhead frame. Returns false if
-   * the budget ran out and the connection was closed.
+   * Charges the peer for decompression, because a few bytes can cause a lot of work. Returns false
+   * if the budget ran out and the connection was closed.
    */
   chargeInflation(compressedBytes: number, inflatedBytes: number): boolean {
-    for (let bytes = inflatedBytes - compressedBytes * 64; bytes >= 262_144; bytes -= 262_144) {
+    for (
+      let bytes = inflatedBytes - compressedBytes * INFLATION_FREE_RATIO;
+      bytes >= INFLATION_BYTES_PER_CHARGE;
+      bytes -= INFLATION_BYTES_PER_CHARGE
+    ) {
       if (!this.controlBudget.spend())
         return this.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "compressed messages that expand too much");
     }
@@ -255,27 +291,38 @@ export class Http2Connection {
   }
 
   onLocalEnd(stream: Stream): void {
-    stream.localEnded = true;
-    if (stream.remoteEnded) {
-      this.resetBudget.earn();
-      this.#removeStream(stream, false);
-    } else if (this.isServer) {
-      // The response is complete, so the rest of the request is not needed (RFC 9113, section 8.1).
-      this.sender.rstStream(stream.id, Http2ErrorCode.NO_ERROR);
-      this.#removeStream(stream, true);
+    try {
+      assert(!stream.localEnded, "a stream sends END_STREAM once");
+      stream.localEnded = true;
+      if (stream.remoteEnded) {
+        this.resetBudget.earn();
+        this.#removeStream(stream, false);
+      } else if (this.isServer) {
+        // The response is complete, so the rest of the request is not needed (RFC 9113, section 8.1).
+        this.sender.rstStream(stream.id, Http2ErrorCode.NO_ERROR);
+        this.#removeStream(stream, true);
+      }
+    } catch (error) {
+      this.abort(error);
     }
   }
 
   onConsumed(stream: Stream, bytes: number): void {
     if (bytes === 0 || this.isClosed || stream.isClosed) return;
-    stream.unconsumed -= bytes;
-    this.onRead(bytes);
-    if (stream.remoteEnded) return;
-    stream.ungranted += bytes;
-    if (stream.ungranted * 2 < this.limits.streamWindowBytes) return;
-    this.sender.windowUpdate(stream.id, stream.ungranted);
-    stream.receiveWindow += stream.ungranted;
-    stream.ungranted = 0;
+    try {
+      assert(bytes > 0 && bytes <= stream.unconsumed, "a stream consumes only bytes that it has received");
+      stream.unconsumed -= bytes;
+      this.onRead(bytes);
+      if (stream.remoteEnded) return;
+      stream.ungranted += bytes;
+      if (stream.ungranted * 2 < this.limits.streamWindowBytes) return;
+      this.sender.windowUpdate(stream.id, stream.ungranted);
+      stream.receiveWindow += stream.ungranted;
+      stream.ungranted = 0;
+      assert(stream.receiveWindow <= this.limits.streamWindowBytes, "a receive window never exceeds its advertised size");
+    } catch (error) {
+      this.abort(error);
+    }
   }
 
   /** Records that bytes were consumed or discarded. */
@@ -292,6 +339,7 @@ export class Http2Connection {
 
   /** Server: opens a stream for a request with valid headers. */
   onRequest(id: number, block: HeaderBlock, end: boolean): Stream {
+    assert(this.isServer && this.streams.get(id) === undefined, "a request opens a new stream on a server");
     const stream = new Stream(this, id, IGNORING_LISTENER, {
       send: this.sender.initialWindow,
       receive: this.limits.streamWindowBytes,
@@ -421,7 +469,8 @@ export class Http2Connection {
   }
 
   #removeStream(stream: Stream, resetByUs: boolean): void {
-    if (stream.isClosed) return;
+    if (stream.isClosed || this.isClosed) return;
+    assert(this.streams.get(stream.id) === stream, "a stream is in the table until it closes");
     stream.isClosed = true;
     this.streams.delete(stream);
     if (this.isServer) this.closedStreams.add(stream.id, resetByUs);
@@ -486,9 +535,18 @@ export class Http2Connection {
     this.streams.clear();
     for (const stream of streams) {
       stream.isClosed = true;
-      this.sender.forget(stream);
-      this.#events.onStreamEnd(stream);
-      stream.listener.onReset({ code, by, unprocessed: false, reason });
+      // A failure must not keep the other streams from ending.
+      try {
+        this.sender.forget(stream);
+      } catch (failure) {
+        this.abort(failure);
+      }
+      try {
+        this.#events.onStreamEnd(stream);
+        stream.listener.onReset({ code, by, unprocessed: false, reason });
+      } catch (failure) {
+        this.abort(failure);
+      }
     }
     this.sender.output.drop();
     this.#pings.length = 0;

@@ -7,10 +7,11 @@
  * backpressure, because the peer may need them to make progress.
  */
 import type { Socket } from "node:net";
+import { assert } from "../../core/assert.ts";
 import { encodedBytesMax, HpackEncoder, type HeaderTemplate } from "../hpack/encoder.ts";
 import type { TokenBucket } from "./token-bucket.ts";
-import type { Http2Limits } from "./limits.ts";
-import type { MemoryBudget } from "./memory-budget.ts";
+import { type Http2Limits, GOAWAY_REASON_BYTES_MAX } from "./limits.ts";
+import type { ByteBudget } from "../../host/byte-budget.ts";
 import { COPIED_BYTES_MAX, Output } from "./output.ts";
 import {
   FLAG_ACK,
@@ -54,7 +55,7 @@ export class Sender {
   readonly #limits: Http2Limits;
   readonly #events: SenderEvents;
   readonly #controlBudget: TokenBucket;
-  readonly #memory: MemoryBudget;
+  readonly #memory: ByteBudget;
   #first: Stream | undefined = undefined;
   #last: Stream | undefined = undefined;
 
@@ -107,7 +108,7 @@ export class Sender {
 
   goaway(lastStreamId: number, code: number, reason: string): void {
     const { output } = this;
-    const text = Buffer.from(reason.slice(0, 256), "latin1");
+    const text = Buffer.from(reason.slice(0, GOAWAY_REASON_BYTES_MAX), "latin1");
     output.reserve(HTTP2_FRAME_HEADER_BYTES + 8 + text.length);
     output.header(8 + text.length, FrameType.goaway, 0, 0);
     output.position = output.buffer.writeUInt32BE(lastStreamId, output.position);
@@ -190,7 +191,7 @@ export class Sender {
   enqueue(stream: Stream, bytes: Uint8Array): void {
     if (bytes.length === 0) return;
     // A single write may exceed the limit, so that a very large message can always be sent.
-    if (this.queuedBytes > this.#limits.sendQueueBytesMax || !this.#memory.take(bytes.length)) {
+    if (this.queuedBytes > this.#limits.sendQueueBytesMax || !this.#memory.reserve(bytes.length)) {
       this.#events.onQueueFull(stream);
       return;
     }
@@ -231,8 +232,9 @@ export class Sender {
   /** Discards the queued data of a closed stream. */
   forget(stream: Stream): void {
     if (stream.queue === undefined) return;
-    this.#release(stream.queue.bytes);
+    const { bytes } = stream.queue;
     stream.queue = undefined;
+    this.#release(bytes);
     // The stream may still be on the send list, where it is skipped because it has no queue.
   }
 
@@ -255,6 +257,7 @@ export class Sender {
   #sendFrom(stream: Stream, queue: StreamSendQueue): void {
     const { output } = this;
     const length = Math.min(queue.bytes, stream.sendWindow, this.window, FRAME_BYTES_DEFAULT);
+    assert(length > 0, "a stream is served only if it has data and both windows are open");
     const last = length === queue.bytes;
     const flags = last && queue.ended && queue.trailers === undefined ? FLAG_END_STREAM : 0;
     stream.sendWindow -= length;
@@ -294,8 +297,9 @@ export class Sender {
   }
 
   #release(bytes: number): void {
+    assert(bytes <= this.queuedBytes, "a connection counts the queued bytes of all its streams");
     this.queuedBytes -= bytes;
-    this.#memory.give(bytes);
+    this.#memory.release(bytes);
   }
 
   #schedule(stream: Stream): void {
