@@ -5,6 +5,7 @@
 import { createServer, type Server as NetServer, type Socket } from "node:net";
 import { createServer as createTlsServer, type Server as TlsServer, type TLSSocket } from "node:tls";
 import { refusalByRules } from "../host/certificate-rules.ts";
+import { FairShare } from "../host/fair-share.ts";
 import { listenAt } from "../host/node-listening.ts";
 import { RareLines } from "../host/rare-lines.ts";
 import { sniffTls } from "../host/tls-sniffer.ts";
@@ -16,7 +17,7 @@ import type { ListenerTls } from "./serve-options.ts";
 import type { Strangers } from "./strangers.ts";
 
 const HANDSHAKE_MS = 10_000;
-/** Beyond this many connections whose protocol is unknown, the oldest is closed. */
+/** Beyond this many connections whose protocol is unknown, the oldest from the address with the most is closed. */
 const UNDECIDED_MAX = 1_024;
 
 type Log = (level: "warn", message: string, fields: Readonly<Record<string, string | number>>) => void;
@@ -36,6 +37,7 @@ export class Listeners {
   readonly #opened: ListenPlace[] = [];
   /** Connections to a port for both http and https that have not sent their first bytes. */
   readonly #undecided = new Set<Socket>();
+  readonly #undecidedBudget: FairShare;
   readonly #log: Log;
   readonly #rejections = new RareLines();
   /** The current certificates and client requirements. */
@@ -58,6 +60,7 @@ export class Listeners {
     this.#connectionsMax = options.connectionsMax;
     this.#reserve = options.reserve;
     this.#strangers = options.strangers;
+    this.#undecidedBudget = new FairShare(Math.min(UNDECIDED_MAX, Math.ceil(options.strangers.countMax / 2)));
     this.#places = options.places;
     this.#log = options.log;
     this.#alpn = options.hasHttp ? ["h2", "http/1.1"] : ["h2"];
@@ -91,15 +94,12 @@ export class Listeners {
   /** `secure` does not listen. It only performs handshakes. */
   #sniff(socket: Socket, secure: TlsServer): void {
     if (socket.destroyed) return;
-    if (this.#undecided.size >= UNDECIDED_MAX) {
-      const [oldest] = this.#undecided;
-      this.#undecided.delete(oldest!);
-      oldest!.destroy();
-    }
+    const share = this.#undecidedBudget.add(socket.remoteAddress ?? "local", this, () => socket.destroy());
     this.#undecided.add(socket);
     const timer = setTimeout(() => socket.destroy(), HANDSHAKE_MS);
     const decided = (): void => {
       clearTimeout(timer);
+      share.release();
       this.#undecided.delete(socket);
     };
     socket.on("error", () => {}).once("close", decided);
@@ -111,6 +111,7 @@ export class Listeners {
       decided();
       this.#accept(socket);
     });
+    share.grow(1);
   }
 
   #logRejection(socket: Socket, error: string): void {

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { get } from "node:https";
-import { connect } from "node:net";
+import { connect, type Socket } from "node:net";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { freePorts } from "../host/node-free-ports.ts";
@@ -46,3 +46,23 @@ for (const [schemes, frontEnds] of [
     await closed;
   });
 }
+
+const NO_ALIASES = process.platform === "linux" ? false : "127.0.0.2 is not a local address";
+
+void test("idle connections to a mixed port evict only those of their own address", { skip: NO_ALIASES }, async (context) => {
+  const [port = 0] = await freePorts(1);
+  const listen = ["http", "https"].map((scheme) => `${scheme}://127.0.0.1:${port}`);
+  await startServed(context, { listen, frontEnds: 1, tls: { cert, key } });
+  const open = async (localAddress: string): Promise<Socket> => {
+    const socket = connect({ port, host: "127.0.0.1", localAddress }).on("error", () => {});
+    context.after(() => socket.destroy());
+    await once(socket, "connect");
+    return socket.resume();
+  };
+  const oldest = await open("127.0.0.1");
+  const idle: Socket[] = [];
+  while (!oldest.closed && idle[0]?.closed !== true) idle.push(await open("127.0.0.2"));
+  assert.equal(oldest.closed, false);
+  oldest.write("GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n");
+  assert.match(String(await once(oldest, "data")), /^HTTP\/1.1 200/);
+});
