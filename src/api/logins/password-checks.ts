@@ -6,6 +6,10 @@
  * attacker could use this as a timing oracle: send a guess, take a millisecond of silence for "no",
  * and cancel the call. Every attempt is therefore charged to the rate limit before any lookup, and
  * only a correct one is refunded.
+ *
+ * An unknown user costs a bcrypt run too, so that response times do not reveal which users exist.
+ * Guessed names would then fill their address's queue and starve its valid logins. So once a queue
+ * has a backlog, unknown users are not hashed, and every failure is delayed instead.
  */
 import { createHmac, randomBytes } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -21,6 +25,10 @@ const FREE_GUESSES = 5;
 const GUESS_PAUSE_MS = 1_000;
 /** An attempt that would have to wait longer is rejected. */
 const GUESS_WAIT_MS_MAX = 5_000;
+/** A queue with this many pending checks has a backlog. */
+const BACKLOG_CHECKS = 8;
+/** How long a failure waits after the checks ahead of it. Exceeds the duration of its own check, and so hides it. */
+const BACKLOG_FAILURE_MS = 1_000;
 /** Enough for about 30,000 passwords, and as many user-address pairs. */
 const TABLE_BYTES_MAX = 8 << 20;
 
@@ -32,6 +40,12 @@ export interface Guess {
   readonly address: string;
   /** The connection has another failed or pending login. Such attempts queue apart from the address's first attempts. */
   readonly isRepeated?: boolean;
+}
+
+interface CheckQueue {
+  pending: number;
+  /** Resolves when all checks that were added so far have finished. */
+  drained: Promise<unknown>;
 }
 
 export class PasswordChecks {
@@ -47,6 +61,8 @@ export class PasswordChecks {
   /** Identical concurrent attempts count once per address, and share one bcrypt run across all addresses. */
   readonly #guesses = new SharedWork<boolean>();
   readonly #hashes = new SharedWork<boolean>();
+  /** Only sources with pending checks. */
+  readonly #queues = new Map<string, CheckQueue>();
 
   constructor(threads: PasswordThreads, clock: Clock, cost: number) {
     this.#threads = threads;
@@ -69,12 +85,29 @@ export class PasswordChecks {
       if (this.#remembered.get(user) !== tag) {
         const source = `${sourceOf(address)} ${isRepeated}`;
         const check = (ofAll: AbortSignal) => this.#threads.check(password, checked, { source, signal: ofAll });
-        if (!(await this.#hashes.join(tag, ofAddress, check)) || checked !== hash) return false;
+        if (!(await this.#enqueue(source, hash !== undefined, () => this.#hashes.join(tag, ofAddress, check), ofAddress)))
+          return false;
       }
       this.#remembered.set(user, tag);
       this.#takeBack(pair);
       return true;
     });
+  }
+
+  /** Resolves with whether the user has a password and `check` confirms it. */
+  async #enqueue(source: string, hasPassword: boolean, check: () => Promise<boolean>, signal: AbortSignal): Promise<boolean> {
+    const queue = this.#queues.get(source) ?? { pending: 0, drained: Promise.resolve() };
+    const hasBacklog = queue.pending >= BACKLOG_CHECKS;
+    const drainedAt = queue.drained.then(() => this.#clock.now());
+    if (hasPassword || !hasBacklog) {
+      this.#queues.set(source, queue);
+      queue.pending++;
+      const checking = check().finally(() => --queue.pending === 0 && this.#queues.delete(source));
+      queue.drained = Promise.allSettled([drainedAt, checking]).then(() => {});
+      if ((await checking) && hasPassword) return true;
+    }
+    if (hasBacklog) await sleep(Math.max(0, (await drainedAt) + BACKLOG_FAILURE_MS - this.#clock.now()), undefined, { signal });
+    return false;
   }
 
   /** Charges an attempt and returns how long it must wait. */
