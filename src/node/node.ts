@@ -213,6 +213,7 @@ export class Node {
       write: (write) => this.#writeOwn(write),
       leaseClock: () => this.#raft?.leaseClock() ?? this.#state.clockMs,
       featureLevel: () => this.#raft?.configuration.featureLevel ?? 1,
+      clusterId: () => this.#identity.clusterId,
       accountsDoubt: () => (identity.hasAuth === true ? "all" : storage.recovered.log === undefined ? "data" : "none"),
       noteAuth: (isEnabled) => {
         const { hasAuth = false, ...rest } = this.#identity;

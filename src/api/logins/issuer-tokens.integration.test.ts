@@ -27,7 +27,7 @@ import { TOKEN_LENGTH_MAX } from "../refused-logins.ts";
 import { IssuerTokens } from "./issuer-tokens.ts";
 import { resolveLoginOptions, type OidcOptions } from "./login-options.ts";
 import { Signatures } from "./signatures.ts";
-import { addAccounts, BAD_TOKEN, DENIED, logIn, readWith, startWithAccounts } from "./test/served-accounts.ts";
+import { addAccounts, BAD_TOKEN, DENIED, logIn, logOut, readWith, startWithAccounts } from "./test/served-accounts.ts";
 
 const PAIRS = {
   one: generateKeyPairSync("ec", { namedCurve: "P-256" }),
@@ -103,6 +103,18 @@ test("a claim can list roles, but root is honored only if configured", async (t)
   assert.equal(await readWith((await startWithAccounts(t, { oidc })).client, await sign({ sub: "root" })), DENIED);
   const { client: trusting } = await startWithAccounts(t, { oidc: { ...withRoles, allowRoot: true } });
   assert.equal(await readWith(trusting, await as("root"), "b"), "ok");
+});
+
+test("a logout revokes one token of the issuer, whether its user is local or not", async (t) => {
+  const { oidc, sign } = await startIssuer(t);
+  for (const options of [oidc, { ...oidc, rolesClaim: "roles" }]) {
+    const { client, address } = await startWithAccounts(t, { oidc: options });
+    const [revoked, kept] = [await sign({ roles: "readers", jti: "1" }), await sign({ roles: "readers", jti: "2" })];
+    assert.equal(await readWith(client, revoked), "ok");
+    assert.deepEqual(await logOut(address, revoked), { revoked: true });
+    assert.deepEqual([await readWith(client, revoked), await readWith(client, kept)], [BAD_TOKEN, "ok"]);
+    assert.deepEqual(await logOut(address, revoked), { revoked: false });
+  }
 });
 
 /** Returns a verifier in virtual time, with what it has logged. */

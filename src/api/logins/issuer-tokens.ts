@@ -2,8 +2,8 @@
 import type { JWTPayload, JWTVerifyGetKey } from "jose";
 import type { Asker } from "../../client/auth/fair-turns.ts";
 import { ROOT, type Accounts } from "../../core/kv/accounts/accounts.ts";
-import { createCaller, isAccountName, type Caller } from "../../core/kv/accounts/caller.ts";
-import { NAME_LENGTH_MAX, USER_ROLES_MAX } from "../../core/kv/limits.ts";
+import { createCaller, isAccountName, type Caller, type IssuerToken } from "../../core/kv/accounts/caller.ts";
+import { NAME_LENGTH_MAX, TOKEN_ID_LENGTH, USER_ROLES_MAX } from "../../core/kv/limits.ts";
 import { messageOf } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import { RareLines } from "../../host/rare-lines.ts";
@@ -12,7 +12,7 @@ import { ISSUER_KEYS_FRESH_MS, IssuerKeys } from "./issuer-keys.ts";
 import type { IssuerOptions } from "./login-options.ts";
 import { loadJose, type Signatures } from "./signatures.ts";
 import { TOKEN_ALGORITHMS } from "./token-keys.ts";
-import { badToken, type KnownToken, type LoginWarning } from "./tokens.ts";
+import { badToken, digestOfJwt, type KnownToken, type LoginWarning } from "./tokens.ts";
 
 /** HMAC is excluded because a published key is not secret. */
 const ALGORITHMS = [...TOKEN_ALGORITHMS.filter((name) => !name.startsWith("HS")), "Ed25519"];
@@ -88,7 +88,8 @@ export class IssuerTokens {
     const endsAtMs = claims.exp! * 1_000;
     const found = clock.wallNow() >= endsAtMs ? "it has expired" : (this.#audienceProblem(claims) ?? this.#identify(claims));
     if (typeof found === "string") throw this.#rejection("verified", asker, found);
-    const { caller, accountsRevision } = found;
+    const { accountsRevision } = found;
+    const caller = createCaller({ ...found.caller, issuerToken: issuerTokenOf(token, claims) });
     // Reverify periodically, because the issuer may withdraw its key.
     const knownUntilMs = Math.min(endsAtMs, clock.wallNow() + ISSUER_KEYS_FRESH_MS);
     const hasCurrentRoles = (): boolean => accountsRevision === undefined || accountsRevision === this.#parts.accounts().revision;
@@ -171,6 +172,11 @@ export class IssuerTokens {
     if (existing.length > USER_ROLES_MAX) return `it has more than ${USER_ROLES_MAX} of this cluster's roles`;
     return { caller: createCaller({ user, roles: existing, withoutRoot }), accountsRevision: accounts.revision };
   }
+}
+
+function issuerTokenOf(token: string, { iat = 0, exp = 0 }: JWTPayload): IssuerToken {
+  const toCount = (seconds: number): number => Math.max(0, Math.min(Math.ceil(seconds), Number.MAX_SAFE_INTEGER));
+  return [digestOfJwt(token).slice(0, TOKEN_ID_LENGTH), toCount(iat), toCount(exp)];
 }
 
 async function issuerOf(token: string): Promise<unknown> {

@@ -164,18 +164,23 @@ export class Logins {
 
   /**
    * Revokes the call's token on all members, and ends the streams that use it. Resolves with false if the
-   * call has no valid token of this cluster. Rejects with OVERLOADED, UNAVAILABLE or TIMEOUT.
+   * call has no token, or one that is known to be invalid. Rejects with OVERLOADED, UNAVAILABLE or TIMEOUT.
    */
   async logOut(call: CallContext): Promise<boolean> {
+    let caller: Caller | undefined;
     try {
-      const { caller } = await this.identify(call);
+      ({ caller } = await this.identify(call));
       // An invalid token must not cause a write.
-      if (caller.token !== undefined) await this.#gate.admit(caller, NEEDS_USER);
+      if ((caller.token ?? caller.issuerToken) !== undefined) await this.#gate.admit(caller, NEEDS_USER);
       return await this.#gate.revoke(caller);
     } catch (error) {
-      if (EngineError.is(error, "UNAUTHENTICATED")) return false;
-      throw error;
+      if (!EngineError.is(error, "UNAUTHENTICATED")) throw error;
     }
+    const own = this.#own;
+    const text = withoutScheme(call.header("token") ?? call.header("authorization") ?? "");
+    if (caller !== undefined || !(own instanceof SimpleTokens) || !isSimpleToken(text)) return false;
+    await this.#counted(call, (signal) => own.revokeUnknown(text, { source: sourceOf(call.peer.address), signal }));
+    return true;
   }
 
   /**
@@ -222,7 +227,7 @@ export class Logins {
     this.#known.delete(header);
     const malformed = (reason: string): Error => this.#issuer?.rejectMalformed(reason, call.peer.address) ?? badToken(reason);
     if (header.length > TOKEN_LENGTH_MAX) throw malformed(`it has more than ${TOKEN_LENGTH_MAX} characters`);
-    const text = header.startsWith(BEARER) ? header.slice(BEARER.length) : header;
+    const text = withoutScheme(header);
     const verify = async (signal: AbortSignal): Promise<KnownToken> => {
       // Some base64 decoders skip whitespace, but etcd does not.
       if (!JWT_FORM.test(text) && !isSimpleToken(text))
@@ -285,4 +290,8 @@ export class Logins {
       this.#waiting--;
     }
   }
+}
+
+function withoutScheme(header: string): string {
+  return header.startsWith(BEARER) ? header.slice(BEARER.length) : header;
 }

@@ -4,20 +4,16 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { test } from "node:test";
-import { SignJWT } from "jose";
+import { decodeJwt, SignJWT } from "jose";
 import { Engine } from "../../index.ts";
 import { serve } from "../../server/index.ts";
 import { NAMES, Served } from "../../server/test/served-members.ts";
 import { bytes, startServed, WireClient } from "../../server/test/wire.ts";
-import { addAccounts, AUTH, BAD_TOKEN, logIn, readWith, startWithAccounts } from "./test/served-accounts.ts";
+import { addAccounts, AUTH, BAD_TOKEN, logIn, logOut, readWith, startWithAccounts } from "./test/served-accounts.ts";
 import { EC, pem } from "./test/signing-keys.ts";
 
 const SOON = { timeout: 120_000 };
 const SIGNED = { bcryptCost: 4, signedTokens: { algorithm: "ES256", privateKey: pem(EC.privateKey) } } as const;
-
-async function logOut(address: string, token: string): Promise<unknown> {
-  return (await fetch(`http://${address}/logout`, { method: "POST", headers: { cookie: `d-engine-token=${token}` } })).json();
-}
 
 for (const [kind, auth] of Object.entries({ simple: { bcryptCost: 4 }, signed: SIGNED })) {
   test(`a logout revokes one ${kind} token and its watches on every member, also after a restart`, SOON, async (t) => {
@@ -47,15 +43,38 @@ for (const [kind, auth] of Object.entries({ simple: { bcryptCost: 4 }, signed: S
   });
 }
 
-test("a restore invalidates every earlier token, also when the same backup is restored again", SOON, async (t) => {
-  const { client, engine } = await startWithAccounts(t, SIGNED);
-  const directory = await mkdtemp(path.join(tmpdir(), "d-engine-restored-"));
+test("a logout revokes a simple token that only other servers still know", SOON, async (t) => {
+  const { client, engine } = await startWithAccounts(t);
+  const [revoked, kept] = [await logIn(client, "ann"), await logIn(client, "ann")];
+  const watch = client.stream("etcdserverpb.Watch", "Watch", { headers: ["token", revoked] });
+  const responses = watch[Symbol.asyncIterator]();
+  watch.send({ create_request: { key: bytes("a") } });
+  assert.equal((await responses.next()).value?.canceled, false);
+  // A server that starts later has not seen the logins.
+  const later = await serve(engine, { listen: "127.0.0.1:0", frontEnds: 1 });
+  t.after(() => later.close({ timeoutMs: 0 }));
+  assert.equal(await readWith(new WireClient(t, later.addresses[0]!), revoked), BAD_TOKEN);
+  assert.deepEqual(await logOut(later.addresses[0]!, revoked), { revoked: true });
+  assert.match((await responses.next()).value!.cancel_reason, /invalid auth token/);
+  assert.deepEqual([await readWith(client, revoked), await readWith(client, kept)], [BAD_TOKEN, "ok"]);
+  const before = await engine.auth.status();
+  await logOut(later.addresses[0]!, "aaaaaaaaaaaaaaaa.1");
+  assert.deepEqual(await engine.auth.status(), before, "a forged token does not change the auth store");
+});
+
+/** Signs a token with only etcd's claims. */
+async function signExternally(client: WireClient): Promise<string> {
   const { authRevision: revision } = await client.call(AUTH, "AuthStatus", {});
-  const external = await new SignJWT({ username: "ann", revision })
+  return new SignJWT({ username: "ann", revision })
     .setExpirationTime("1h")
     .setProtectedHeader({ alg: "ES256" })
     .sign(EC.privateKey);
-  const earlier = [external, await logIn(client, "ann")];
+}
+
+test("a restore invalidates every earlier token, also when the same backup is restored again", SOON, async (t) => {
+  const { client, engine } = await startWithAccounts(t, SIGNED);
+  const directory = await mkdtemp(path.join(tmpdir(), "d-engine-restored-"));
+  const earlier = [await signExternally(client), await logIn(client, "ann")];
   for (const token of earlier) assert.equal(await readWith(client, token), "ok");
   const pieces: Uint8Array[] = [];
   for await (const piece of engine.maintenance.backup()) pieces.push(piece);
@@ -65,10 +84,12 @@ test("a restore invalidates every earlier token, also when the same backup is re
   for (const name of ["first", "second"]) {
     const dataDir = path.join(directory, name);
     await Engine.restore({ from: backup(), dataDir, name: "n1" });
-    const restored = (await startServed(t, { auth: SIGNED }, { dataDir })).client;
+    const { client: restored, engine: restoredEngine } = await startServed(t, { auth: SIGNED }, { dataDir });
     for (const token of earlier) assert.equal(await readWith(restored, token), BAD_TOKEN);
-    earlier.push(await logIn(restored, "ann"));
-    assert.equal(await readWith(restored, earlier.at(-1)!), "ok");
+    const issued = [await signExternally(restored), await logIn(restored, "ann")];
+    for (const token of issued) assert.equal(await readWith(restored, token), "ok");
+    assert.equal((await restoredEngine.auth.status()).revision, decodeJwt(issued[0]!)["revision"]);
+    earlier.push(...issued);
   }
   t.after(() => rm(directory, { recursive: true, force: true }));
 });

@@ -13,7 +13,7 @@ import type { Clock, Timer } from "../../host/clock.ts";
 import { etcdError } from "../etcd-errors.ts";
 import type { Signatures } from "./signatures.ts";
 import { TokenKeys, type AcceptedKey, type KeySource, type TokenAlgorithm } from "./token-keys.ts";
-import { badToken, digestOf, withToken, type KnownToken, type LoginWarning, type OwnTokens } from "./tokens.ts";
+import { badToken, digestOfJwt, withToken, type KnownToken, type LoginWarning, type OwnTokens } from "./tokens.ts";
 
 const LOOK_MS = 5_000;
 /**
@@ -47,12 +47,13 @@ export class SignedTokens implements OwnTokens {
     this.#lookLater();
   }
 
-  async issue({ user, revision }: Caller, asker: Asker): Promise<string> {
-    const { signatures, clock, ttlMs, clusterId } = this.#parts;
+  async issue(caller: Caller, asker: Asker): Promise<string> {
+    const { gate, signatures, clock, ttlMs, clusterId } = this.#parts;
     const key = this.#keys.signing;
     if (key === undefined) throw etcdError("verifyOnly");
+    const revision = caller.revision! + gate.accounts.revisionOffset(clusterId());
     return signatures.run(asker, ({ SignJWT }) =>
-      new SignJWT({ username: user, revision, exp: Math.floor((clock.wallNow() + ttlMs) / 1_000), cluster: clusterId() })
+      new SignJWT({ username: caller.user, revision, exp: Math.floor((clock.wallNow() + ttlMs) / 1_000), cluster: clusterId() })
         .setJti(randomBytes(9).toString("base64url"))
         .setProtectedHeader({ alg: this.#algorithm, typ: "JWT" })
         .sign(key),
@@ -66,16 +67,17 @@ export class SignedTokens implements OwnTokens {
     if (found === undefined && clock.now() - this.#lookedAt >= LOOK_PAUSE_MS) this.#look();
     if (found === undefined && this.#keys.accepted !== tried) found = await this.#open(token, this.#keys.accepted, asker);
     if (found === undefined) throw badToken("it has expired, or no key of this member has signed it");
-    const { username: user, revision, exp, cluster } = found.claims;
-    if (!isAccountName(user) || typeof revision !== "number" || !Number.isSafeInteger(revision) || revision < 1)
+    const { username: user, revision: claimed, exp, cluster } = found.claims;
+    if (!isAccountName(user) || typeof claimed !== "number" || !Number.isSafeInteger(claimed) || claimed < 1)
       throw badToken("it lacks the claims username and revision");
+    const revision = claimed - gate.accounts.revisionOffset(clusterId());
+    if (revision < 1) throw badToken("it was issued before a restore");
     if (revision > gate.accounts.revision) await gate.catchUp();
     // A token with a future revision could not be invalidated by a password change.
     if (revision > gate.accounts.revision) throw badToken("its revision is one that this cluster has not reached");
     if (cluster !== undefined && cluster !== clusterId()) throw badToken("it was issued by another cluster, or before a restore");
     const { key } = found;
-    // The signature is left out, because several signatures can be valid for the same claims.
-    const caller = withToken({ user, revision }, digestOf(token.slice(0, token.lastIndexOf("."))));
+    const caller = withToken({ user, revision }, digestOfJwt(token));
     const endsAtMs = exp! * 1_000;
     return { caller, endsAtMs, use: () => clock.wallNow() < Math.min(endsAtMs, key.endsAtMs) };
   }

@@ -7,6 +7,7 @@
  * use. This lets a client fail over to another member even hours later.
  */
 import { randomInt } from "node:crypto";
+import { FairTurns, type Asker } from "../../client/auth/fair-turns.ts";
 import type { Gate } from "../../client/auth/gate.ts";
 import type { Caller } from "../../core/kv/accounts/caller.ts";
 import type { Clock } from "../../host/clock.ts";
@@ -26,6 +27,9 @@ const ANNOUNCED_SHARE = 0.25;
 /** Beyond these limits, the least recently announced token is evicted and its client must reauthenticate. */
 const TOKENS_MAX = 100_000;
 const USER_TOKENS_MAX = 10_000;
+/** Anybody can log out with an unknown token, so each thread limits the rate of the resulting writes. */
+const UNKNOWN_LOGOUT_INTERVAL_MS = 100;
+const UNKNOWN_LOGOUTS_WAITING_MAX = 32;
 
 interface SimpleToken {
   readonly caller: Caller;
@@ -41,13 +45,18 @@ export class SimpleTokens implements OwnTokens {
   /** Both hold digests, least recently announced first. */
   readonly #tokens = new Map<string, SimpleToken>();
   readonly #ofUsers = new Map<string, Set<string>>();
+  readonly #unknownLogouts = new FairTurns({ limit: "unknownLogouts", runningMax: 1, waitingMax: UNKNOWN_LOGOUTS_WAITING_MAX });
+  #unknownLogoutAt = -Infinity;
   readonly close: () => void;
 
   constructor(gate: Gate, clock: Clock, ttlMs: number) {
     this.#gate = gate;
     this.#clock = clock;
     this.#ttlMs = ttlMs;
-    this.close = gate.onLogin((caller, digest, ageMs) => this.#note(caller, digest, ageMs));
+    this.close = gate.onLogin({
+      onLogIn: (caller, digest, ageMs) => this.#note(caller, digest, ageMs),
+      onLogOutRequest: (digest) => this.#revoke(digest),
+    });
   }
 
   async issue(user: Caller): Promise<string> {
@@ -75,6 +84,27 @@ export class SimpleTokens implements OwnTokens {
       },
       use: () => this.#use(digest, token),
     };
+  }
+
+  /**
+   * Revokes a token that this thread does not know. Others may, for example if this member has restarted.
+   * Only they know its user, so they write the revocation. Rejects with OVERLOADED, UNAVAILABLE or TIMEOUT.
+   */
+  revokeUnknown(text: string, asker: Asker): Promise<void> {
+    return this.#unknownLogouts.run(asker, async () => {
+      const waitMs = this.#unknownLogoutAt + UNKNOWN_LOGOUT_INTERVAL_MS - this.#clock.now();
+      if (waitMs > 0) await new Promise<void>((resolve) => this.#clock.setTimer(waitMs, resolve));
+      this.#unknownLogoutAt = this.#clock.now();
+      await this.#gate.requestLogOut(digestOf(text.slice(0, LETTER_COUNT)));
+    });
+  }
+
+  #revoke(digest: string): void {
+    const token = this.#tokens.get(digest);
+    if (token === undefined) return;
+    this.#forget(digest);
+    // This fails if another thread was first. Either way, this thread no longer accepts the token.
+    this.#gate.revoke(token.caller).catch(() => {});
   }
 
   #isAlive(token: SimpleToken | undefined, now = this.#clock.now()): token is SimpleToken {

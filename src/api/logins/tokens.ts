@@ -35,6 +35,11 @@ export function digestOf(text: string): string {
   return createHash("sha256").update(text).digest("base64url");
 }
 
+/** Returns the digest of a JWT. The signature is left out, because several can be valid for the same claims. */
+export function digestOfJwt(token: string): string {
+  return digestOf(token.slice(0, token.lastIndexOf(".")));
+}
+
 /** Returns the caller with the id by which its token can be revoked. */
 export function withToken(facts: CallerFacts, digest: string): Caller {
   return createCaller({ ...facts, token: digest.slice(0, TOKEN_ID_LENGTH) });

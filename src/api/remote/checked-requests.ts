@@ -24,7 +24,7 @@ import { areDialable } from "../../host/address.ts";
 import type { Call, AnsweredCall } from "../../node/context/call-table.ts";
 import type { ProtoMessage } from "../schema/messages.ts";
 import { CLIENT_SESSION, STREAM_WAIT_MS_MAX, WIRE_CONSISTENCIES, WIRE_FILTERS, type MemberLimits } from "./protocol.ts";
-import { readAccountChange } from "../../core/kv/accounts/account-change.ts";
+import { isTokenChange, readAccountChange } from "../../core/kv/accounts/account-change.ts";
 
 export type RemoteRequest = ProtoMessage<"d_engine.remote.Request">;
 
@@ -138,7 +138,7 @@ function checkNextCommand(reader: command.CommandReader, place: number, limits: 
   demand(CLIENT_OPS.has(reader.op), "only members may send this command");
   // Only a member may say that somebody has logged in or out.
   const change = reader.op === command.OP_ACCOUNTS ? readAccountChange(reader.value()) : undefined;
-  demand(change?.kind !== "logIn" && change?.kind !== "logOut", "only members may send this");
+  demand(change === undefined || !isTokenChange(change), "only members may send this");
   if (reader.op === command.OP_TXN) return isWideTxn(checkedTxn(reader.value(), limits));
   if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
   if (reader.op === command.OP_SESSION_OPEN) {

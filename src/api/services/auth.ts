@@ -53,7 +53,15 @@ export function authService(context: ServiceContext, logins: Logins): ServiceHan
       return change(call, caller, enablingChange(context.backend.random));
     },
     AuthDisable: (_request, call, caller) => change(call, caller, { kind: "disable" }),
-    AuthStatus: () => ({ header: context.header(), enabled: gate.accounts.isEnabled, authRevision: gate.accounts.revision }),
+    AuthStatus: () => {
+      const header = context.header();
+      const { accounts } = gate;
+      return {
+        header,
+        enabled: accounts.isEnabled,
+        authRevision: accounts.revision + accounts.revisionOffset(header.cluster_id!),
+      };
+    },
     Authenticate: async ({ name, password }, call) => {
       context.admit(call);
       const token = await logins.logIn(name, password, call).catch((error: unknown) => {

@@ -57,6 +57,8 @@ const ACCOUNT_NAMES: Readonly<Record<AccountChange["kind"], string>> = {
   setLimits: "LimitSet",
   logIn: "Authenticate",
   logOut: "LogOut",
+  requestLogOut: "LogOut",
+  revokeIssuerToken: "LogOut",
 };
 
 const CLUSTER_NAMES: Readonly<Record<ClusterChange["what"], string>> = {

@@ -38,7 +38,7 @@ const CATCH_UP_MS = 7_000;
  */
 const WAITING_MAX = { strangers: 4_096, users: 16_384, admins: 16_384, logins: 16_384 } as const;
 /** Changes that never revoke a permission. */
-const HARMLESS: ReadonlySet<string> = new Set(["addUser", "addRole", "grantRole", "logIn"]);
+const HARMLESS: ReadonlySet<string> = new Set(["addUser", "addRole", "grantRole", "logIn", "requestLogOut"]);
 
 /** A stream or long-running call. */
 interface Hold {
@@ -47,8 +47,12 @@ interface Hold {
   end(error: EngineError): void;
 }
 
-/** Notified of a simple token announced on any member `ageMs` ago. */
-export type LoginListener = (caller: Caller, digest: string, ageMs: number) => void;
+/** Receives the events of simple tokens from all members. */
+export interface LoginListener {
+  /** The token was announced `ageMs` ago. */
+  onLogIn(caller: Caller, digest: string, ageMs: number): void;
+  onLogOutRequest(digest: string): void;
+}
 
 /** The auth cache. One per engine, and free until first used. */
 export class Gate {
@@ -250,18 +254,24 @@ export class Gate {
     return this.#change(caller, { kind: "logIn", digest });
   }
 
-  /** Revokes the caller's token on all members. Resolves with false if it is not a token of this cluster. */
+  /** Revokes the caller's token on all members. Resolves with false if it has none. */
   async revoke(caller: Caller): Promise<boolean> {
-    const { user, token, revision } = caller;
-    if (token === undefined || revision === undefined) return false;
-    await this.#change(caller, { kind: "logOut", user, token, revision });
+    const { user, token, issuerToken, revision } = caller;
+    if (issuerToken !== undefined) await this.#change(caller, { kind: "revokeIssuerToken", user, token: issuerToken });
+    else if (token !== undefined && revision !== undefined) await this.#change(caller, { kind: "logOut", user, token, revision });
+    else return false;
     return true;
   }
 
-  async #change(caller: Caller, change: AccountChange): Promise<number> {
+  /** Asks all threads of all members to revoke a simple token if they know it. */
+  async requestLogOut(digest: string): Promise<void> {
+    await this.#change(undefined, { kind: "requestLogOut", digest });
+  }
+
+  async #change(caller: Caller | undefined, change: AccountChange): Promise<number> {
     const { calls } = this.#context;
     return await new Promise((resolve, reject) => {
-      calls.writes(CATCH_UP_MS, false, this.isAdmin(caller)).changeAccounts(change);
+      calls.writes(CATCH_UP_MS, false, caller !== undefined && this.isAdmin(caller)).changeAccounts(change);
       calls.wrote({ take: ({ index }) => resolve(index), reject }, caller);
     });
   }
@@ -286,7 +296,8 @@ export class Gate {
       this.accounts.apply(change);
       if (!HARMLESS.has(change.kind)) this.#noteChange();
       if (change.kind === "logIn" && caller !== undefined)
-        for (const listener of this.#loginListeners) listener(caller, change.digest, ageMs);
+        for (const listener of this.#loginListeners) listener.onLogIn(caller, change.digest, ageMs);
+      if (change.kind === "requestLogOut") for (const listener of this.#loginListeners) listener.onLogOutRequest(change.digest);
     }
     this.#refresh();
   }

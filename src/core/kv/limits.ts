@@ -171,6 +171,8 @@ export const USER_SESSIONS_MAX = 1_024;
 export const USER_SCANS_MAX = 2_500;
 /** How many revoked tokens are remembered for one user. Forgetting one invalidates all tokens that are as old. */
 export const USER_REVOCATIONS_MAX = 32;
+/** How many revoked tokens of an external issuer are remembered in total. */
+export const ISSUER_REVOCATIONS_MAX = 8_192;
 /** The length of a token's id. */
 export const TOKEN_ID_LENGTH = 16;
 

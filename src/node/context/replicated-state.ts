@@ -80,6 +80,8 @@ export interface StateHost {
   leaseClock(): number;
   /** Returns the cluster's feature level according to this member's log. */
   featureLevel(): number;
+  /** Empty until the cluster has been bootstrapped. */
+  clusterId(): string;
   /** Returns what this member could not know about the auth store when it was opened. */
   accountsDoubt(): AccountsDoubt;
   /** Persists whether auth is enabled. */

@@ -40,7 +40,8 @@ export class AccountFollowers {
     const { accounts } = this.#machine.kv;
     const users = list === "users" ? Array.from(accounts.users(), ({ name, roles }) => asciiJson({ user: name, roles })) : [];
     const texts = list === "roles" ? Array.from(accounts.roles(), ({ text }) => text) : users;
-    this.#host.post({ kind: "accounts", call, isEnabled: accounts.isEnabled, revision: accounts.revision, texts });
+    const revision = accounts.revision + accounts.revisionOffset(this.#host.clusterId());
+    this.#host.post({ kind: "accounts", call, isEnabled: accounts.isEnabled, revision, texts });
   }
 
   /** Called when a snapshot has replaced the state. */

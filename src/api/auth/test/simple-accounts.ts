@@ -105,6 +105,8 @@ export class SimpleAccounts {
       case "setLimits":
       case "logIn":
       case "logOut":
+      case "requestLogOut":
+      case "revokeIssuerToken":
         break;
     }
   }

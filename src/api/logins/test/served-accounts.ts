@@ -50,3 +50,8 @@ export function readWith(client: WireClient, token: string | readonly string[], 
   const headers = typeof token === "string" ? ["token", token] : token;
   return outcomeOf(client.call("etcdserverpb.KV", "Range", { key: bytes(key) }, { headers }));
 }
+
+/** Logs out as a browser does, and resolves with the response body. */
+export async function logOut(address: string, token: string): Promise<unknown> {
+  return (await fetch(`http://${address}/logout`, { method: "POST", headers: { cookie: `d-engine-token=${token}` } })).json();
+}

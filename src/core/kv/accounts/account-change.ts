@@ -3,7 +3,7 @@ import { bytesOfMapKey } from "../../bytes.ts";
 import { isCount } from "../../count.ts";
 import { ROLE_GRANTS_MAX, USER_ROLES_MAX } from "../limits.ts";
 import { asciiJson, parsedFields, isListOf, parseAsciiJson } from "./ascii-json.ts";
-import { isAccountName, isTokenId } from "./caller.ts";
+import { isAccountName, isIssuerToken, isTokenId, type IssuerToken } from "./caller.ts";
 import { isBound, isGrant, type Grant } from "./grants.ts";
 import type { LimitSubject } from "../refusals.ts";
 import { readLimitValues, readSubject, type LimitValues } from "./account-limits.ts";
@@ -25,6 +25,10 @@ export type AccountChange =
   | { readonly kind: "setLimits"; readonly of: LimitSubject; readonly values: LimitValues }
   /** Revokes one token. `revision` is the one at which it was issued. */
   | { readonly kind: "logOut"; readonly user: string; readonly token: string; readonly revision: number }
+  /** Revokes one token of an external issuer. */
+  | { readonly kind: "revokeIssuerToken"; readonly user: string; readonly token: IssuerToken }
+  /** Asks the members that know this simple token to revoke it. Does not change the auth store. */
+  | { readonly kind: "requestLogOut"; readonly digest: string }
   /** Announces the caller's simple token to all members. Does not change the auth store. */
   | { readonly kind: "logIn"; readonly digest: string };
 
@@ -38,6 +42,11 @@ export function isPasswordHash(hash: unknown): hash is string {
 /** Returns whether the value is 128 bits in hex. */
 export function isSecret(secret: unknown): secret is string {
   return typeof secret === "string" && /^[\da-f]{32}$/.test(secret);
+}
+
+/** Returns whether the change announces or revokes a token. Only members may propose these. */
+export function isTokenChange({ kind }: AccountChange): boolean {
+  return kind === "logIn" || kind === "logOut" || kind === "requestLogOut" || kind === "revokeIssuerToken";
 }
 
 export function packAccountChange(change: AccountChange): Uint8Array {
@@ -78,7 +87,10 @@ export function readAccountChange(bytes: Uint8Array): AccountChange | undefined 
       const [subject, checked] = [readSubject(of), readLimitValues(values)];
       return subject && checked && { kind, of: subject, values: checked };
     }
+    case "revokeIssuerToken":
+      return isAccountName(user) && isIssuerToken(token) ? { kind, user, token } : undefined;
     case "logIn":
+    case "requestLogOut":
       return typeof digest === "string" && digest.length <= DIGEST_LENGTH_MAX ? { kind, digest } : undefined;
     default:
       return undefined;

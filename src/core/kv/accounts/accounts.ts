@@ -12,11 +12,17 @@ import { asciiJson, parsedFields, isListOf } from "./ascii-json.ts";
 import { isAccountName, isTokenId } from "./caller.ts";
 import { AccountLimits } from "./account-limits.ts";
 import { compareGrants, isGrant, type Grant } from "./grants.ts";
+import { IssuerRevocations } from "./issuer-revocations.ts";
 import { KeyCover } from "./key-cover.ts";
 import { Speck } from "./speck.ts";
 
 /** The high word of the cipher blocks from which a restore derives its key. No lease id is made from them. */
 const SECRET_BLOCK = 0xffffffff;
+
+/** What a restore adds to the revision. Exceeds the number of changes that can have been made since the backup. */
+export const RESTORE_REVISION_STEP = 1_000_000_000;
+/** An offset has 48 bits, so revisions remain safe integers. */
+const OFFSET_HEX_DIGITS = 12;
 
 /** The name of the first administrator and of the administrator role. The role need not exist. */
 export const ROOT = "root";
@@ -71,6 +77,7 @@ export class Accounts {
   #secret: string | undefined = undefined;
   /** Only apply() and restore() may modify these. */
   readonly limits: AccountLimits = new AccountLimits();
+  readonly issuerRevocations: IssuerRevocations = new IssuerRevocations();
   readonly #users = new Map<string, UserAccount>();
   readonly #roles = new Map<string, RoleAccount>();
   #bytes = 0;
@@ -78,6 +85,14 @@ export class Accounts {
   /** Increases with every change, including enabling auth. */
   get version(): number {
     return 2 * this.revision + (this.isEnabled ? 1 : 0);
+  }
+
+  /**
+   * Returns what is added to a revision in AuthStatus and in signed tokens. Two restores of one backup have the
+   * same revisions but different cluster ids, so the offset keeps a token of one from being valid in the other.
+   */
+  revisionOffset(clusterId: string): number {
+    return this.tokensFrom > RESTORE_REVISION_STEP ? Number.parseInt(`0${clusterId.slice(-OFFSET_HEX_DIGITS)}`, 16) : 0;
   }
 
   user(name: string): UserAccount | undefined {
@@ -99,7 +114,7 @@ export class Accounts {
 
   /** Applies a change, or returns why it is rejected, in which case nothing changes. */
   apply(change: AccountChange): RefusalCode | undefined {
-    if (change.kind === "logIn") return this.isEnabled ? undefined : "authDisabled";
+    if (change.kind === "logIn" || change.kind === "requestLogOut") return this.isEnabled ? undefined : "authDisabled";
     if (change.kind === "enable") return this.#enable(change.secret);
     if (change.kind === "disable" && !this.isEnabled) return undefined;
     const refusal = this.#change(change);
@@ -139,6 +154,10 @@ export class Accounts {
     if (change.kind === "setLimits") {
       const { of, values } = change;
       return "user" in of && !this.#users.has(of.user) ? "userNotFound" : this.limits.set(of, values, this.revision + 1);
+    }
+    if (change.kind === "revokeIssuerToken") {
+      this.issuerRevocations.add(change.user, change.token);
+      return undefined;
     }
     if ("user" in change) return this.#changeUser(change);
     if ("role" in change) return this.#changeRole(change);
@@ -261,7 +280,7 @@ export class Accounts {
     ];
     for (const { text } of this.#roles.values()) texts.push(text);
     for (const { text } of this.#users.values()) texts.push(text);
-    texts.push(...this.limits.copy());
+    texts.push(...this.limits.copy(), ...this.issuerRevocations.copy());
     return texts;
   }
 
@@ -278,10 +297,12 @@ export class Accounts {
       isEnabled,
       tokensFrom,
       of,
+      issuerUser,
       secret,
       revoked = [],
     } = parsedFields(parsed);
     if (of !== undefined) return this.limits.restore(parsed);
+    if (issuerUser !== undefined) return this.issuerRevocations.restore(parsed);
     if (isAccountName(role)) return isListOf(grants, ROLE_GRANTS_MAX, isGrant) && this.#setRole(role, grants) === undefined;
     if (isAccountName(user)) {
       if (!(hash === undefined || isPasswordHash(hash)) || !isCount(since)) return false;

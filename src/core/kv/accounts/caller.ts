@@ -10,6 +10,9 @@ import { isCount } from "../../count.ts";
 import { NAME_LENGTH_MAX, TOKEN_ID_LENGTH, USER_ROLES_MAX } from "../limits.ts";
 import { asciiJson, isListOf, parseAsciiJson } from "./ascii-json.ts";
 
+/** Identifies a token of an external issuer. Both times are in seconds since 1970. `issuedAt` is 0 if unknown. */
+export type IssuerToken = readonly [id: string, issuedAt: number, expiresAt: number];
+
 /** A caller's user name and the other attributes that affect authorization. */
 export interface CallerFacts {
   /** Empty if the caller is unauthenticated. */
@@ -18,6 +21,8 @@ export interface CallerFacts {
   readonly revision?: number | undefined;
   /** For a token of this cluster: its id, by which it can be revoked. */
   readonly token?: string | undefined;
+  /** For a token of an external issuer: what is needed to revoke it. */
+  readonly issuerToken?: IssuerToken | undefined;
   /** Roles granted by an external issuer. If set, `user` is just a name, not a user in the auth store. */
   readonly roles?: readonly string[] | undefined;
   /** Ignores the root role for this caller. */
@@ -43,11 +48,13 @@ const KNOWN_CALLERS_MAX = 4_096;
  * Creates a caller. Members reject its writes if a name is longer than NAME_LENGTH_MAX or it has
  * more than USER_ROLES_MAX roles.
  */
-export function createCaller({ user, revision, token, roles, withoutRoot = false, isAlwaysJudged = false }: CallerFacts): Caller {
+export function createCaller(facts: CallerFacts): Caller {
+  const { user, revision, token, issuerToken, roles, withoutRoot = false, isAlwaysJudged = false } = facts;
   const flags = (withoutRoot ? WITHOUT_ROOT : 0) | (isAlwaysJudged ? ALWAYS_JUDGED : 0);
   const last = roles ?? token;
-  const text = asciiJson([user, flags, revision ?? -1, ...(last === undefined ? [] : [last])]);
-  return { user, revision, token, roles, withoutRoot, isAlwaysJudged, text };
+  const optional = issuerToken !== undefined ? [last ?? null, issuerToken] : last === undefined ? [] : [last];
+  const text = asciiJson([user, flags, revision ?? -1, ...optional]);
+  return { user, revision, token, issuerToken, roles, withoutRoot, isAlwaysJudged, text };
 }
 
 /** An unauthenticated client of the server. */
@@ -63,6 +70,10 @@ export function isAccountName(name: unknown): name is string {
 
 export function isTokenId(id: unknown): id is string {
   return typeof id === "string" && id.length === TOKEN_ID_LENGTH;
+}
+
+export function isIssuerToken(token: unknown): token is IssuerToken {
+  return Array.isArray(token) && token.length === 3 && isTokenId(token[0]) && isCount(token[1]) && isCount(token[2]);
 }
 
 /**
@@ -92,15 +103,17 @@ export function isSessionOwner(owner: unknown): owner is string {
 
 function parseCaller(text: string): Caller {
   const parsed = parseAsciiJson(text);
-  const [user, flags, revision, last] = Array.isArray(parsed) ? (parsed as unknown[]) : [];
+  const [user, flags, revision, last, issuerToken] = Array.isArray(parsed) ? (parsed as unknown[]) : [];
   if (!(user === "" || isAccountName(user)) || !isCount(flags) || !(revision === -1 || isCount(revision))) return UNREADABLE;
   const token = isTokenId(last) ? last : undefined;
-  const roles = token === undefined ? last : undefined;
+  const roles = token === undefined && last !== null ? last : undefined;
+  if (issuerToken !== undefined && !isIssuerToken(issuerToken)) return UNREADABLE;
   if (roles !== undefined && !isListOf(roles, USER_ROLES_MAX, isAccountName)) return UNREADABLE;
   return createCaller({
     user,
     revision: revision === -1 ? undefined : revision,
     token,
+    issuerToken,
     roles,
     withoutRoot: (flags & WITHOUT_ROOT) !== 0,
     isAlwaysJudged: (flags & ALWAYS_JUDGED) !== 0,

@@ -54,6 +54,7 @@ export function judge(accounts: Accounts, caller: Caller, needs: readonly Need[]
   if (revision !== undefined && (user === undefined || revision < user.since || revision < accounts.tokensFrom))
     return TOKEN_IS_BAD;
   if (caller.token !== undefined && user?.revoked.has(caller.token) === true) return TOKEN_IS_BAD;
+  if (caller.issuerToken !== undefined && accounts.issuerRevocations.has(name, caller.issuerToken)) return TOKEN_IS_BAD;
   if (name === "" && caller.roles === undefined) return needs.length === 0 ? undefined : NO_USER;
   let roles = caller.roles ?? user?.roles ?? NO_ROLES;
   if (roles.includes(ROOT)) {

@@ -52,7 +52,8 @@ export function needsOfCommand(reader: command.CommandReader): readonly Need[] {
     case command.OP_ACCOUNTS: {
       const change = readAccountChange(reader.value());
       if (change?.kind === "logOut") return [{ kind: "self", name: change.user }];
-      return change?.kind === "logIn" ? NEEDS_USER : NEEDS_ADMIN;
+      // A server derives both from the caller's own token, and clients cannot send them.
+      return change?.kind === "logIn" || change?.kind === "revokeIssuerToken" ? NEEDS_USER : NEEDS_ADMIN;
     }
     default:
       return NEEDS_ADMIN;

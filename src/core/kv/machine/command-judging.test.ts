@@ -7,7 +7,7 @@ import { FEATURE_LEVEL } from "../../levels.ts";
 import type { AccountChange } from "../accounts/account-change.ts";
 import { ANONYMOUS, createCaller, type Caller } from "../accounts/caller.ts";
 import { packTxn } from "../commands/txn-codec.ts";
-import { CLIENT_SESSION_PLACE, USER_REVOCATIONS_MAX, USER_SESSIONS_MAX } from "../limits.ts";
+import { CLIENT_SESSION_PLACE, ISSUER_REVOCATIONS_MAX, USER_REVOCATIONS_MAX, USER_SESSIONS_MAX } from "../limits.ts";
 import { ResultReader } from "../results/result.ts";
 import { leaseOfCommand, wordsOfCommand } from "../table/lease-id.ts";
 import { SnapshotRestoring } from "../snapshots/restoring.ts";
@@ -220,4 +220,23 @@ test("a revoked token stays invalid after its revocation is dropped, and later t
     );
   }
   assert.equal(machine.accounts.user("ann")!.revoked.size, USER_REVOCATIONS_MAX);
+});
+
+test("a revoked token of an issuer stays invalid after its revocation is evicted, and later tokens stay valid", () => {
+  const machine = machineWithUsers();
+  change(machine, { kind: "enable" });
+  const callerAt = (user: string, time: number): Caller =>
+    createCaller({ user, roles: ["team"], issuerToken: [String(time).padStart(16), time, time + 3_600] });
+  const logOut = ({ user, issuerToken }: Caller): void =>
+    change(machine, { kind: "revokeIssuerToken", user, token: issuerToken! });
+  const refusals = (...callers: Caller[]): unknown[] => {
+    const copy = restoredCopy(machine);
+    return callers.map((caller) => run(copy, caller, [putWithTtl("a/1")]).refusal);
+  };
+  for (let time = 100; time <= 100 + USER_REVOCATIONS_MAX; time++) logOut(callerAt("eve", time));
+  const callers = [callerAt("eve", 100), callerAt("eve", 101), callerAt("eve", 200), callerAt("bob", 99), callerAt("bob", 200)];
+  assert.deepEqual(refusals(...callers), ["badToken", "badToken", undefined, undefined, undefined]);
+  for (let id = 0; id < ISSUER_REVOCATIONS_MAX; id++) logOut(callerAt(`user${id}`, 300));
+  assert.deepEqual(refusals(...callers), ["badToken", "badToken", undefined, "badToken", undefined]);
+  assert.equal(machine.accounts.issuerRevocations.copy().length, ISSUER_REVOCATIONS_MAX + 1);
 });

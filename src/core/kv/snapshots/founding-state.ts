@@ -11,20 +11,17 @@
  * holds. It finds the revisions that it has seen compacted, and does not find other events under
  * the same numbers.
  */
-import { Accounts } from "../accounts/accounts.ts";
+import { Accounts, RESTORE_REVISION_STEP } from "../accounts/accounts.ts";
 import { parseAsciiJson } from "../accounts/ascii-json.ts";
 import { dueAfter } from "../state/lease-table.ts";
 import type { SnapshotBasis } from "../state/snapshot-basis.ts";
-
-/** Exceeds the number of changes that the accounts can have had since the backup. */
-const ACCOUNTS_REVISION_STEP = 1_000_000_000;
 
 /** The first text of the accounts has their revision (Accounts.copy). */
 function withoutTokens([head, ...rest]: readonly string[]): readonly string[] {
   if (head === undefined) return [];
   const accounts = new Accounts();
   accounts.restore(parseAsciiJson(head));
-  accounts.invalidateTokens(ACCOUNTS_REVISION_STEP);
+  accounts.invalidateTokens(RESTORE_REVISION_STEP);
   return [...accounts.copy(), ...rest];
 }
 
