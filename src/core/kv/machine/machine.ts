@@ -72,7 +72,7 @@ import { TxnReading } from "./txn-reading.ts";
 import { isReadOnly, oldestRead } from "../commands/txn-command.ts";
 import { TxnGrowth } from "./txn-growth.ts";
 import { TxnRun } from "./txn.ts";
-import { readAccountChange, type AccountChange } from "../accounts/account-change.ts";
+import { isTokenChange, readAccountChange, type AccountChange } from "../accounts/account-change.ts";
 import type { Accounts } from "../accounts/accounts.ts";
 import { accountOf, CallerReader, NO_OWNER, sessionOwnerOf, type Caller } from "../accounts/caller.ts";
 import { refusalOfDenial } from "../accounts/judge.ts";
@@ -165,6 +165,8 @@ export class KvMachine {
   #wantResults = false;
   readonly #sessions: SessionApplying;
   #revisionBefore = 1;
+  /** The oldest revision whose values the entry's results may have omitted. */
+  #omittedRevision = 1;
   #commandsDone = 0;
   #expiryDone = false;
   #expiredKeys = 0;
@@ -336,7 +338,7 @@ export class KvMachine {
     this.#wantResults = wantResults;
     this.#resultWriter.clear(entry.featureLevel >= OMITTED_VALUES_LEVEL);
     this.#clock = Math.max(this.#clock, entry.clockMs);
-    this.#revisionBefore = this.#currentRevision;
+    this.#revisionBefore = this.#omittedRevision = this.#currentRevision;
     this.#commandsDone = 0;
     this.#expiryDone = false;
     this.#expiredKeys = 0;
@@ -404,7 +406,7 @@ export class KvMachine {
 
   /** If the results that were just returned lack values, pins the history that has them. */
   pinOmittedValues(): Pin | undefined {
-    return this.#resultWriter.omitsValues ? this.pin(Math.max(this.#freed, this.#revisionBefore)) : undefined;
+    return this.#resultWriter.omitsValues ? this.pin(Math.max(this.#freed, this.#omittedRevision)) : undefined;
   }
 
   /**
@@ -712,7 +714,7 @@ export class KvMachine {
     if (change === undefined) return this.#refuse("malformed", undefined);
     const refusal = this.data.accounts.apply(change);
     if (refusal !== undefined) return this.#refuse(refusal, undefined);
-    if (change.kind !== "logIn" && change.kind !== "logOut") this.data.tallies.follow();
+    if (!isTokenChange(change)) this.data.tallies.follow();
     if (change.kind === "deleteUser") this.#disownSessions(change.user);
     this.onAccountsChanged?.(change, this.#caller);
     if (this.#wantResults) this.#resultWriter.accountsChanged(this.#currentRevision, entry.index);
@@ -840,6 +842,7 @@ export class KvMachine {
     if (!run.isDone) return budget;
     this.#txn = undefined;
     this.#keptBytes += run.keptBytes;
+    this.#omittedRevision = Math.min(this.#omittedRevision, run.omittedRevision);
     this.#currentRevision = run.revision;
     if (!this.#wantResults) return budget;
     if (run.refusal === undefined) {

@@ -113,6 +113,8 @@ export class TxnRun {
   /** Whether the results exceeded the size limit, in which case all of them are omitted. */
   cut = false;
   omitsValues = false;
+  /** The oldest revision at which a range has omitted values. */
+  omittedRevision: number = Number.POSITIVE_INFINITY;
   /** Total size of the values that the puts kept. */
   keptBytes = 0;
   readonly #ground: TxnGround;
@@ -520,6 +522,7 @@ export class TxnRun {
     }
     this.#openAnswer(KIND_RANGE);
     this.omitsValues ||= reading.omitsValues;
+    if (reading.omitsValues) this.omittedRevision = Math.min(this.omittedRevision, result.revision);
     this.#answers!.raw(result.kvs);
     this.#previous = result.returned;
     this.#closeAnswer(result.more ? ANSWER_MORE : 0, result.count);
