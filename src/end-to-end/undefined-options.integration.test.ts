@@ -335,9 +335,15 @@ test("the other entry points ignore undefined options", async () => {
 
 test("connect() ignores undefined options", async () => {
   const times = { connectTimeoutMs: undefined, timeoutMs: undefined, silenceMsMax: undefined, waitForServerMs: undefined };
-  const choices = { signal: undefined, protocol: undefined, consistency: undefined, thread: undefined };
+  const choices = { signal: undefined, discovery: undefined, protocol: undefined, consistency: undefined, thread: undefined };
   const options: Undefined<ConnectOptions> = { ...times, ...choices, tls: undefined, auth: undefined, log: undefined };
-  const tls: Undefined<ConnectTlsOptions> = { ca: undefined, cert: undefined, key: undefined, serverName: undefined };
+  const tls: Undefined<ConnectTlsOptions> = {
+    ca: undefined,
+    cert: undefined,
+    key: undefined,
+    serverName: undefined,
+    rejectUnauthorized: undefined,
+  };
   const auth: Undefined<ConnectAuthOptions> = {};
   await using engine = await Engine.open({ dataDir: "memory:", thread: "inline" });
   await using server = await serve(engine, { listen: "127.0.0.1:0" });

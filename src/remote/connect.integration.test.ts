@@ -201,6 +201,17 @@ test("a TLS client never dials a discovered address in plaintext, and trusts onl
   assert.equal(plain.length, 0);
 });
 
+test("without discovery, a client dials only its endpoints", async (context) => {
+  const dialed: Socket[] = [];
+  const advertise = [`http://${await hungEndpoint(context, dialed)}`];
+  const { address, server, engine } = await startServed(context, { advertise }, INLINE);
+  await until(async () => (await engine.members()).members[0]!.clientAddresses.length > 0);
+  const client = await connected(context, { endpoints: [address], discovery: false, ...PATIENT });
+  await server.close();
+  await until(async () => /ECONNREFUSED/.test(String(await client.get("k", { timeoutMs: 50 }).catch((error: unknown) => error))));
+  assert.equal(dialed.length, 0);
+});
+
 test("another cluster at a discovered address is not used", async (context) => {
   const stranger = await startServed(context, {}, INLINE);
   const { address, server, engine } = await startServed(context, { advertise: [`http://${stranger.address}`] }, INLINE);

@@ -1,6 +1,6 @@
 /** The options of connect(), their checks and their defaults, and its result. */
 import { TOKEN_LENGTH_MAX } from "../api/refused-logins.ts";
-import { checkChoice, checkNumber, checkOptions, checkSignal, checkTimeout, describeValue } from "../client/checks.ts";
+import { checkChoice, checkFlag, checkNumber, checkOptions, checkSignal, checkTimeout, describeValue } from "../client/checks.ts";
 import type { Client } from "../client/client.ts";
 import type { Consistency } from "../client/kv.ts";
 import type { LogRecord } from "../client/settings.ts";
@@ -31,6 +31,8 @@ export interface ConnectTlsOptions {
   readonly key?: string | Uint8Array | undefined;
   /** The name to expect in server certificates, if it differs from the host in the address. */
   readonly serverName?: string | undefined;
+  /** With false, server certificates are not verified, so anybody on the network path can pose as a server. Default: true. */
+  readonly rejectUnauthorized?: boolean | undefined;
 }
 
 /**
@@ -47,6 +49,8 @@ export interface ConnectOptions {
    * that answers is enough, because it tells the others. These always stay in use.
    */
   readonly endpoints: readonly string[];
+  /** With false, the client connects only to `endpoints`, and not to the addresses that members advertise. Default: true. */
+  readonly discovery?: boolean | undefined;
   /** Enables TLS for addresses without a scheme. With TLS, no member is ever dialed in plaintext. */
   readonly tls?: ConnectTlsOptions | true | undefined;
   readonly auth?: ConnectAuthOptions | undefined;
@@ -80,6 +84,7 @@ export interface ConnectOptions {
 export interface ConnectSettings {
   /** Each has a scheme, which determines whether it uses TLS. */
   readonly endpoints: readonly string[];
+  readonly discovery: boolean;
   readonly tls: ConnectTlsOptions;
   readonly auth: ConnectAuthOptions | undefined;
   readonly protocol: "auto" | "etcd";
@@ -97,6 +102,7 @@ export interface ConnectSettings {
 const TIMES = ["connectTimeoutMs", "waitForServerMs", "timeoutMs", "silenceMsMax"];
 const KNOWN: ReadonlySet<string> = new Set([
   "endpoints",
+  "discovery",
   "tls",
   "auth",
   "protocol",
@@ -106,7 +112,7 @@ const KNOWN: ReadonlySet<string> = new Set([
   "log",
   "signal",
 ]);
-const KNOWN_TLS: ReadonlySet<string> = new Set(["ca", "cert", "key", "serverName"]);
+const KNOWN_TLS: ReadonlySet<string> = new Set(["ca", "cert", "key", "serverName", "rejectUnauthorized"]);
 const KNOWN_AUTH: ReadonlySet<string> = new Set(["username", "password", "token"]);
 const ENDPOINTS_MAX = 64;
 const TIME_BOUNDS = { min: 10, max: TIMER_MS_MAX };
@@ -116,10 +122,20 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
   if (Array.isArray(given)) throw invalidArgument("options", "it is a list; write { endpoints: [...] } for several addresses");
   const options: Partial<ConnectOptions> = typeof given === "string" ? { endpoints: [given] } : (given ?? {});
   checkOptions(options, KNOWN, "options");
-  const { endpoints, tls, auth, protocol = "auto", consistency = "linearizable", thread = "worker", log } = options;
+  const {
+    endpoints,
+    discovery = true,
+    tls,
+    auth,
+    protocol = "auto",
+    consistency = "linearizable",
+    thread = "worker",
+    log,
+  } = options;
   const { connectTimeoutMs = 2_000, timeoutMs = 5_000, silenceMsMax = 5_000, waitForServerMs = 0, signal } = options;
   if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > ENDPOINTS_MAX)
     throw invalidArgument("endpoints", `it must be a list of 1 to ${ENDPOINTS_MAX} addresses, not ${describeValue(endpoints)}`);
+  checkFlag(discovery, "discovery");
   checkChoice(protocol, "protocol", ["auto", "etcd"]);
   checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
   checkChoice(thread, "thread", ["worker", "inline"]);
@@ -132,6 +148,7 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
     throw invalidArgument("log", `it must be a function, not ${describeValue(log)}`);
   return {
     endpoints: Array.from(endpoints, (endpoint) => withScheme(endpoint, tls !== undefined)),
+    discovery,
     tls: tls === undefined || tls === true ? {} : checkedTls(tls),
     auth: auth === undefined ? undefined : checkedAuth(auth),
     protocol,
@@ -160,11 +177,12 @@ function withScheme(endpoint: unknown, hasTls: boolean): string {
 
 function checkedTls(tls: ConnectTlsOptions): ConnectTlsOptions {
   checkOptions(tls, KNOWN_TLS, "tls");
-  const { ca, cert, key, serverName } = tls;
+  const { ca, cert, key, serverName, rejectUnauthorized = true } = tls;
+  checkFlag(rejectUnauthorized, "tls.rejectUnauthorized");
   if ((cert === undefined) !== (key === undefined)) throw invalidArgument("tls", "cert and key must be given together");
   if (serverName !== undefined && (typeof serverName !== "string" || serverName === ""))
     throw invalidArgument("tls.serverName", `it must be a host name, not ${describeValue(serverName)}`);
-  return { ca, cert, key, serverName };
+  return { ca, cert, key, serverName, rejectUnauthorized };
 }
 
 /** The error never includes the value, which is secret. */

@@ -10,6 +10,7 @@ import { until } from "../../host/test/until.ts";
 import { connect } from "../../index.ts";
 import { Servers } from "../../server/test/servers.ts";
 import { bytes, skipWithout, WireClient } from "../../server/test/wire.ts";
+import { ANSWER_MESSAGE_BYTES_MAX } from "../grpc/channel.ts";
 import { batchesOf, connected, QUICK_ETCD, relayed, TESTED_ETCDS } from "../test/clients.ts";
 
 const PATIENT = { timeoutMs: 30_000, connectTimeoutMs: 10_000 };
@@ -43,6 +44,20 @@ async function startWithUsers(
 describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, () => {
   for (const { version, program } of TESTED_ETCDS) {
     const start = (context: TestContext): Promise<Servers> => Servers.start(context, program, 1, { flags: () => QUICK_ETCD });
+
+    test(
+      `a scan shrinks a page whose values exceed the message limit: ${version}`,
+      { skip: version !== "3.7" },
+      async (context) => {
+        const client = await connected(context, { endpoints: (await start(context)).addresses, ...PATIENT, timeoutMs: 120_000 });
+        const value = new Uint8Array(1_400_000);
+        const count = Math.ceil(ANSWER_MESSAGE_BYTES_MAX / value.length);
+        for (let at = 0; at < count; at++) await client.put(`k${at}`, value);
+        let bytes = 0;
+        for await (const kv of client.scan({ all: true })) bytes += kv.value.length;
+        assert.equal(bytes, count * value.length);
+      },
+    );
 
     test(`a write that may have been sent is never retried, and reads and watches continue: ${version}`, async (context) => {
       const direct = (await start(context)).addresses[0]!;

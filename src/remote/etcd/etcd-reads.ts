@@ -9,12 +9,15 @@ import { ANSWER_ABSENT, ANSWER_FOUND, ReadReader } from "../../core/kv/reads/poi
 import { leaseHigh, leaseLow } from "../../core/kv/table/lease-id.ts";
 import type { FromNode } from "../../node/context/boundary.ts";
 import type { Call } from "../../node/context/call-table.ts";
+import { GrpcStatus, RpcError } from "../../rpc/grpc/status.ts";
 import type { EtcdCalls } from "./etcd-calls.ts";
 import { etcdRange, etcdTxn } from "./etcd-requests.ts";
 import { packEtcdTxn, revisionOfResponse, writeEtcdKvs } from "./etcd-results.ts";
 
 /** etcd limits a page by key count, not by size. */
 export const ETCD_PAGE_KEYS = 500;
+/** A page that exceeds the message limit is read again with this many keys, which fits etcd's usual largest values. */
+const SMALL_PAGE_KEYS = 16;
 
 /**
  * Waits until the member has reached `minRevision`, and resolves to whether it may serve the read
@@ -53,12 +56,15 @@ export async function readEtcdKeys(etcd: EtcdCalls, call: Call<"read">): Promise
 
 export async function readEtcdRange(etcd: EtcdCalls, call: Call<"range">): Promise<FromNode> {
   const { request, bytesMax } = call;
-  const limit = bytesMax === 0 ? request.limit : Math.min(request.limit || ETCD_PAGE_KEYS, ETCD_PAGE_KEYS);
-  const response = await etcd.ask("KV", "Range", {
-    ...etcdRange(request),
-    limit,
-    serializable: await mayReadLocally(etcd, call),
-  });
+  const firstLimit = bytesMax === 0 ? request.limit : Math.min(request.limit || ETCD_PAGE_KEYS, ETCD_PAGE_KEYS);
+  const serializable = await mayReadLocally(etcd, call);
+  const read = (limit: number): Promise<ProtoMessage<"etcdserverpb.RangeResponse">> =>
+    etcd.ask("KV", "Range", { ...etcdRange(request), limit, serializable }).catch((error: unknown) => {
+      const isTooLarge = RpcError.is(error) && error.code === GrpcStatus.RESOURCE_EXHAUSTED;
+      if (bytesMax === 0 || !isTooLarge || limit === 1) throw error;
+      return read(limit > SMALL_PAGE_KEYS ? SMALL_PAGE_KEYS : 1);
+    });
+  const response = await read(firstLimit);
   const { kvs, count, more } = response;
   const revision = request.revision ?? revisionOfResponse(response);
   return {

@@ -136,6 +136,7 @@ export function readClientTls(tls: ConnectTlsOptions): ConnectionOptions {
   try {
     return {
       secureContext: createSecureContext({ ca, cert, key }),
+      ...(tls.rejectUnauthorized === false ? { rejectUnauthorized: false } : {}),
       ...(tls.serverName === undefined ? {} : { servername: tls.serverName }),
     };
   } catch (error) {

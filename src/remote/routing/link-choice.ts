@@ -25,6 +25,8 @@ export interface LinkChoiceOptions extends SilenceOptions {
   readonly random: Random;
   readonly dial: Dial;
   readonly addresses: Addresses;
+  /** With false, only the configured addresses are dialed. */
+  readonly discovery?: boolean;
   log(record: LogRecord): void;
 }
 
@@ -127,6 +129,11 @@ export class LinkChoice {
   }
 
   #candidates(): readonly string[] {
+    const { addresses, discovery = true } = this.#options;
+    return this.#preferredAddresses().filter((address) => discovery || addresses.isGiven(address));
+  }
+
+  #preferredAddresses(): readonly string[] {
     const { addresses } = this.#options;
     if (this.link?.status.ready === true) return addresses.ofOtherLeader(this.link.status);
     // Try the most recent address last. Behind a load balancer, it may reach a different member
