@@ -21,7 +21,7 @@ const layers = {
   api: "core core/kv host rpc client errors.ts",
   remote: "core core/raft core/kv host node client rpc api errors.ts index.ts thread-files.ts version.ts",
   server: "host api rpc client errors.ts thread-files.ts version.ts",
-  cli: "core core/kv host server api rpc client errors.ts index.ts version.ts",
+  cli: "core core/kv host server api rpc client remote errors.ts index.ts version.ts",
   testing: "core core/raft core/kv host storage transport node client api remote errors.ts index.ts",
   "end-to-end": "testing client errors.ts index.ts",
   "errors.ts": "",

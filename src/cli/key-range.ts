@@ -1,6 +1,7 @@
 /** Converts KEY [END] and the options --prefix, --from-key and --all to an etcd key range. */
+import type { KeyRange, Target } from "../client/kv.ts";
 import { encodeText } from "../host/text.ts";
-import { prefixEnd } from "../core/bytes.ts";
+import { equalBytes, prefixEnd } from "../core/bytes.ts";
 import type { CommandLine, OptionSpec } from "./command-line.ts";
 
 import { usageError } from "./exit.ts";
@@ -43,4 +44,16 @@ export function keyRangeOf(line: CommandLine): KeyRangeFields {
 /** Returns the `range_end` that selects all keys with the prefix. A single zero byte means no upper bound. */
 export function prefixRangeEnd(prefix: Uint8Array): Uint8Array {
   return prefixEnd(prefix) ?? ZERO;
+}
+
+/** Converts an etcd key range to the client's form. */
+export function clientTargetOf({ key, range_end: end }: KeyRangeFields): Target {
+  if (end.length === 0) return key;
+  return equalBytes(end, ZERO) ? { start: key } : { start: key, end };
+}
+
+/** Returns the keys with the optional word PREFIX, or all keys. */
+export function prefixOf(line: CommandLine): KeyRange {
+  const prefix = line.optionalWord("prefix") ?? "";
+  return prefix === "" ? { all: true } : { prefix };
 }

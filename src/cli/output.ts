@@ -1,8 +1,9 @@
 /** Formats bytes, key-values, tables and sizes for output. command.ts selects the output format. */
+import type { KeyValue } from "../client/kv.ts";
 import { decodeText } from "../host/text.ts";
 import type { ProtoMessage } from "../api/schema/messages.ts";
 
-export type KeyValueMessage = ProtoMessage<"mvccpb.KeyValue">;
+type KeyValueMessage = ProtoMessage<"mvccpb.KeyValue">;
 
 /** Formats bytes for display: text as is, and anything else as 0x-prefixed hex. */
 export const shown = (bytes: Uint8Array): string => decodeText(bytes) ?? `0x${Buffer.from(bytes).toString("hex")}`;
@@ -33,6 +34,18 @@ export function jsonPair(kv: KeyValueMessage, withValue: boolean): Record<string
     version: kv.version,
     ...(kv.lease === NO_LEASE ? {} : { lease: kv.lease }),
   };
+}
+
+/** Returns a key-value of connect() as JSON. */
+export function jsonKeyValue({
+  keyBytes: key,
+  value,
+  createRevision,
+  modRevision,
+  version,
+  lease = NO_LEASE,
+}: KeyValue): Record<string, unknown> {
+  return jsonPair({ key, value, create_revision: createRevision, mod_revision: modRevision, version, lease }, true);
 }
 
 /** Formats rows as columns separated by two spaces. The first row is the header. */

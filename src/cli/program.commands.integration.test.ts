@@ -254,6 +254,7 @@ test("watch rejects a compacted revision and exits cleanly on a signal", async (
   await says(["compact", String(at)], `compacted to revision ${at}\n`);
   assert.equal((await ask(["compact", String(at)])).code, EXIT.refused);
   assert.equal((await ask(["compact", "-1"])).code, EXIT.usage);
+  await says(["watch", "z", "a"], "", EXIT.refused);
   const past = await ask(["watch", "w/c", "--rev", "1"]);
   assert.equal(past.code, EXIT.refused);
   assert.match(past.stderr, new RegExp(`history before revision ${at} is gone`));

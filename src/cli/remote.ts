@@ -110,15 +110,12 @@ export class Remote {
     );
   }
 
-  /**
-   * Sends one request and yields the stream of responses. Throws an RpcError. A watch reports a
-   * rejected token in-band, so `check` can inspect the first response and throw.
-   */
+  /** Sends one request and yields the stream of responses. Throws an RpcError. */
   async *stream<Service extends keyof Services, Name extends MethodOf<Service, "serverStream" | "bidi"> & string>(
     service: Service,
     name: Name,
     request: MessageInit<Row<Service, Name>[1]>,
-    { signal, check }: { readonly signal: AbortSignal; check?(this: void, first: ProtoMessage<Row<Service, Name>[2]>): void },
+    { signal }: { readonly signal: AbortSignal },
   ): AsyncGenerator<ProtoMessage<Row<Service, Name>[2]>, void> {
     type Response = ProtoMessage<Row<Service, Name>[2]>;
     const method = untypedMethod(service, name) as Method<unknown, Response, "serverStream"> | Method<unknown, Response, "bidi">;
@@ -129,9 +126,7 @@ export class Remote {
       if (method.kind === "bidi") call.send(request);
       const responses = call[Symbol.asyncIterator]();
       try {
-        const first = await responses.next();
-        if (first.done !== true) check?.(first.value);
-        return { call, responses, first };
+        return { call, responses, first: await responses.next() };
       } catch (error) {
         call.cancel();
         throw error;
@@ -150,20 +145,34 @@ export class Remote {
   }
 }
 
+/** How to reach the servers. */
+export interface Connection {
+  readonly endpoints: readonly string[];
+  readonly timeoutMs: number;
+  readonly tls: ClientTls | undefined;
+  readonly login: CommandLogin | undefined;
+}
+
+type ClientTls = Readonly<Record<"ca" | "cert" | "key", Buffer | undefined> & { rejectUnauthorized: boolean }>;
+
+/** Reads the options above and the environment. Throws ExitError (usage). */
+export function connectionOf(line: CommandLine, environment: World["environment"], endpoints?: readonly string[]): Connection {
+  const listed =
+    line.text("endpoints") ?? environment["D_ENGINE_ENDPOINTS"] ?? environment["ETCDCTL_ENDPOINTS"] ?? DEFAULT_ENDPOINT;
+  const found = endpoints ?? splitEndpoints(listed);
+  if (found.length === 0) throw usageError("--endpoints: none is given");
+  return { endpoints: found, tls: tlsOf(line, environment), login: loginOf(line, environment), timeoutMs: timeoutOf(line) };
+}
+
 /** Creates a client from the options above and the environment. Throws ExitError (usage). */
 export function remoteOf(
   line: CommandLine,
   { environment, signal }: Pick<World, "environment" | "signal">,
   endpoints?: readonly string[],
 ): Remote {
-  const listed =
-    line.text("endpoints") ?? environment["D_ENGINE_ENDPOINTS"] ?? environment["ETCDCTL_ENDPOINTS"] ?? DEFAULT_ENDPOINT;
-  const found = endpoints ?? splitEndpoints(listed);
-  if (found.length === 0) throw usageError("--endpoints: none is given");
-  const tls = tlsOf(line, environment);
-  const login = loginOf(line, environment);
+  const connection = connectionOf(line, environment, endpoints);
   try {
-    return new Remote({ endpoints: found, timeoutMs: timeoutOf(line), tls, login, signal });
+    return new Remote({ ...connection, signal });
   } catch (error) {
     throw usageError(`--endpoints: ${messageOf(error)}`);
   }
@@ -199,7 +208,7 @@ export function timeoutOf(line: CommandLine, defaultMs: number = DEFAULT_TIMEOUT
   return ms;
 }
 
-function tlsOf(line: CommandLine, environment: World["environment"]): ConnectionOptions | undefined {
+function tlsOf(line: CommandLine, environment: World["environment"]): ClientTls | undefined {
   const read = (option: string): Buffer | undefined => {
     const variable = `ETCDCTL_${option.toUpperCase()}`;
     const given = line.text(option);

@@ -1,11 +1,12 @@
 /** `get` reads a key or a range. */
 import type { ProtoMessage, MessageInit } from "../../api/schema/messages.ts";
+import type { KeyMeta, KeyRange } from "../../client/kv.ts";
+import { withClient } from "../client.ts";
 import type { CommandLine } from "../command-line.ts";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
-import { EXIT, usageError } from "../exit.ts";
-import { keyRangeOf, RANGE_OPTIONS } from "../key-range.ts";
+import { EXIT, usageError, type ExitCode } from "../exit.ts";
+import { keyRangeOf, RANGE_OPTIONS, clientTargetOf } from "../key-range.ts";
 import { jsonPair, shown } from "../output.ts";
-import { pages } from "../range-pages.ts";
 import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
 
 const TARGETS = ["key", "version", "create", "modify", "value"];
@@ -45,17 +46,10 @@ export const get: ProgramCommand = {
     if (line.flag("raw") && (!isOne || json || line.flag("count-only") || line.flag("keys-only")))
       throw usageError("--raw shows the value of one KEY, and nothing else");
     // Text output can be streamed page by page. Sorting, counting and JSON need the whole response.
-    const isPaged = !json && !isOne && !line.flag("count-only") && request.sort_order === undefined && request.limit === 0;
+    const isPaged = !json && !line.flag("count-only") && request.sort_order === undefined && request.limit === 0;
+    const target = clientTargetOf(keyRangeOf(line));
+    if (isPaged && typeof target === "object" && !(target instanceof Uint8Array)) return printScan(target, request, line, world);
     return withRemote(line, world, async (remote) => {
-      if (isPaged) {
-        let count = 0;
-        for await (const answer of pages(remote, request)) {
-          count += answer.kvs.length;
-          await printText({ ...answer, more: false }, line, world);
-          if (world.signal.aborted) break;
-        }
-        return count === 0 ? EXIT.no : EXIT.done;
-      }
       const answer = await remote.call("etcdserverpb.KV", "Range", request);
       if (json) await world.print(`${JSON.stringify(asJson(answer, line))}\n`);
       else if (line.flag("raw")) await world.print(answer.kvs[0]?.value ?? "");
@@ -64,6 +58,27 @@ export const get: ProgramCommand = {
     });
   },
 };
+
+function printScan(
+  range: KeyRange,
+  request: MessageInit<"etcdserverpb.RangeRequest">,
+  line: CommandLine,
+  world: World,
+): Promise<ExitCode> {
+  return withClient(line, world, async ({ client, signal }) => {
+    const consistency = request.serializable === true ? "eventual" : "linearizable";
+    const options = { consistency, revision: request.revision || undefined, signal } as const;
+    const scan: AsyncIterable<KeyMeta & { readonly value?: Uint8Array }> =
+      request.keys_only === true ? client.scan(range, { ...options, keysOnly: true }) : client.scan(range, options);
+    let code: ExitCode = EXIT.no;
+    for await (const { keyBytes: key, value = new Uint8Array(0) } of scan) {
+      code = EXIT.done;
+      await printPair({ key, value }, line, world);
+      if (world.signal.aborted) break;
+    }
+    return code;
+  });
+}
 
 function rangeRequestOf(line: CommandLine): MessageInit<"etcdserverpb.RangeRequest"> {
   const limit = line.number("limit") ?? 0;
@@ -93,10 +108,12 @@ function asJson(answer: ProtoMessage<"etcdserverpb.RangeResponse">, line: Comman
 
 async function printText(answer: ProtoMessage<"etcdserverpb.RangeResponse">, line: CommandLine, world: World): Promise<void> {
   if (line.flag("count-only")) return world.print(`${answer.count}\n`);
-  for (const kv of answer.kvs) {
-    const value = `${shown(kv.value)}\n`;
-    if (line.flag("print-value-only")) await world.print(value);
-    else await world.print(line.flag("keys-only") ? `${shown(kv.key)}\n` : `${shown(kv.key)}\n${value}`);
-  }
+  for (const kv of answer.kvs) await printPair(kv, line, world);
   if (answer.more) world.say(`${answer.kvs.length} of ${answer.count} are shown`);
+}
+
+function printPair(kv: Readonly<Record<"key" | "value", Uint8Array>>, line: CommandLine, world: World): Promise<void> {
+  const value = `${shown(kv.value)}\n`;
+  if (line.flag("print-value-only")) return world.print(value);
+  return world.print(line.flag("keys-only") ? `${shown(kv.key)}\n` : `${shown(kv.key)}\n${value}`);
 }

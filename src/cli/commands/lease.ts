@@ -1,8 +1,9 @@
 /** The `lease` commands grant, renew, show and revoke leases. */
+import { EngineError } from "../../errors.ts";
+import { doneIfInterrupted, withClient } from "../client.ts";
 import { ASKING_OPTIONS, remoteOf, withRemote } from "../remote.ts";
 import { isJson, printAnswer, type ProgramCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
-import { renew } from "../renewed-lease.ts";
 import { jsonBytes, shown } from "../output.ts";
 import { pause } from "../pause.ts";
 import { RpcError, GrpcStatus } from "../../rpc/index.ts";
@@ -110,23 +111,20 @@ export const leaseKeepAlive: ProgramCommand = {
   run: async (line, world) => {
     const id = leaseId(line.word("id"));
     const json = isJson(line, world);
-    const remote = remoteOf(line, world);
-    try {
-      for (;;) {
-        const ttlSeconds = await renew(remote, id, remote.timeoutMs, world.signal);
-        if (ttlSeconds <= 0) {
-          world.say(`lease ${id} is gone`);
-          return EXIT.no;
+    return withClient(line, world, async ({ client, signal }) => {
+      try {
+        for (;;) {
+          const { ttlMs } = await client.leases.renew(id, { signal });
+          const ttlSeconds = Math.ceil(ttlMs / 1_000);
+          await world.print(json ? `${JSON.stringify({ id, ttlSeconds })}\n` : `renewed for ${ttlSeconds} seconds\n`);
+          if (line.flag("once")) return EXIT.done;
+          await pause(ttlMs / 3, signal);
         }
-        await world.print(json ? `${JSON.stringify({ id, ttlSeconds })}\n` : `renewed for ${ttlSeconds} seconds\n`);
-        if (line.flag("once")) return EXIT.done;
-        await pause((ttlSeconds * 1000) / 3, world.signal);
+      } catch (error) {
+        if (!EngineError.is(error, "NOT_FOUND")) throw error;
+        world.say(`lease ${id} is gone`);
+        return EXIT.no;
       }
-    } catch (error) {
-      if (world.signal.aborted) return EXIT.done;
-      throw error;
-    } finally {
-      await remote.close();
-    }
+    }).catch((error: unknown) => doneIfInterrupted(error, world));
   },
 };

@@ -1,12 +1,14 @@
 /** `lock` holds a lock, optionally while running a command. */
-import { encodeText } from "../../host/text.ts";
 import { spawn } from "node:child_process";
 import { constants } from "node:os";
 import { printAnswer, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
-import { RenewedLease, TTL_OPTION } from "../renewed-lease.ts";
-import { jsonBytes, shown } from "../output.ts";
-import { REMOTE_OPTIONS, withRemote } from "../remote.ts";
+import { holdUntilEnd, TTL_OPTION, withHolding, type Holding } from "../holding.ts";
+import { REMOTE_OPTIONS } from "../remote.ts";
+
+/** The client considers a lock lost when this fraction of its TTL remains. */
+const MARGIN_SHARE = 0.1;
+const MARGIN_MS_MAX = 86_400_000;
 
 export const lock: ProgramCommand = {
   spec: {
@@ -23,59 +25,45 @@ export const lock: ProgramCommand = {
   run: async (line, world) => {
     const name = line.word("name");
     if (name === "") throw usageError("NAME is empty");
-    return withRemote(line, world, async (remote) => {
-      const held = await RenewedLease.begin(remote, world, line.number("ttl"));
-      try {
-        const request = { name: encodeText(name), lease: held.lease };
-        const answer = await held
-          .ask(() => remote.call("v3lockpb.Lock", "Lock", request, { signal: held.signal, timeoutMs: Number.POSITIVE_INFINITY }))
-          .catch((error: unknown) => {
-            if (world.signal.aborted) return undefined;
-            throw held.isLost ? held.lost(name) : error;
-          });
-        if (answer === undefined) return EXIT.no;
-        const { kvs } = await held.ask(() => remote.call("etcdserverpb.KV", "Range", { key: answer.key }));
-        const token = kvs[0]?.create_revision;
-        if (token === undefined) throw held.lost(name);
-        if (line.rest.length === 0) {
-          await printAnswer(line, world, { key: jsonBytes(answer.key), token }, `${shown(answer.key)}\n`);
-          await held.ended;
-        } else {
-          const variables = { D_ENGINE_LOCK_KEY: shown(answer.key), D_ENGINE_LOCK_TOKEN: String(token) };
-          const code = await runHeld(line.rest, variables, held, world);
-          if (!held.isLost) return code as ExitCode;
-        }
-        if (held.isLost) throw held.lost(name);
-        return EXIT.done;
-      } finally {
-        await held.release();
-      }
+    return withHolding(line, world, { name, value: "" }, async (holding) => {
+      if (line.rest.length > 0) return (await runHeld(line.rest, holding, world)) as ExitCode;
+      const { key, token } = holding.lock;
+      await printAnswer(line, world, { key, token }, `${key}\n`);
+      return holdUntilEnd(holding);
     });
   },
 };
 
 /** Runs the command while the lock is held, and resolves to its exit status. */
-async function runHeld(
-  command: readonly string[],
-  variables: Readonly<Record<string, string>>,
-  held: RenewedLease,
-  world: World,
-): Promise<number> {
+async function runHeld(command: readonly string[], { lock: held, ttlMs, signal }: Holding, world: World): Promise<number> {
   const [file = "", ...args] = command;
-  if (held.signal.aborted) return EXIT.no;
-  return new Promise((resolve, reject) => {
-    const child = spawn(file, args, { env: { ...world.environment, ...variables }, stdio: "inherit" });
-    let killer: NodeJS.Timeout | undefined;
-    const end = (): void => {
-      child.kill("SIGTERM");
-      if (held.isLost) killer = setTimeout(() => child.kill("SIGKILL"), held.remainingMs);
-    };
-    held.signal.addEventListener("abort", end, { once: true });
-    child.once("error", (error) => reject(new ExitError(EXIT.usage, `${file}: ${error.message}`)));
-    child.once("exit", (code, signal) => {
-      clearTimeout(killer);
-      held.signal.removeEventListener("abort", end);
-      resolve(code ?? 128 + (signal === null ? 0 : constants.signals[signal]));
+  if (signal.aborted) return EXIT.no;
+  const env = { ...world.environment, D_ENGINE_LOCK_KEY: held.key, D_ENGINE_LOCK_TOKEN: String(held.token) };
+  const child = spawn(file, args, { env, stdio: "inherit" });
+  const marginMs = Math.min(ttlMs * MARGIN_SHARE, MARGIN_MS_MAX);
+  // The deadline cannot be read after a loss. A process that was suspended past it must not wait for another margin.
+  let expiresAt = 0;
+  const noteDeadline = (): void => {
+    const remainingMs = held.remainingMs();
+    if (remainingMs > 0) expiresAt = performance.now() + remainingMs + marginMs;
+  };
+  noteDeadline();
+  let timer = setInterval(noteDeadline, marginMs);
+  const terminate = (): void => void child.kill("SIGTERM");
+  const killSoon = (): void => {
+    clearInterval(timer);
+    timer = setTimeout(() => child.kill("SIGKILL"), Math.max(0, Math.min(marginMs, expiresAt - performance.now())));
+  };
+  signal.addEventListener("abort", terminate);
+  held.signal.addEventListener("abort", killSoon);
+  try {
+    return await new Promise((resolve, reject) => {
+      child.once("error", (error) => reject(new ExitError(EXIT.usage, `${file}: ${error.message}`)));
+      child.once("exit", (code, cause) => resolve(code ?? 128 + (cause === null ? 0 : constants.signals[cause])));
     });
-  });
+  } finally {
+    clearTimeout(timer);
+    signal.removeEventListener("abort", terminate);
+    held.signal.removeEventListener("abort", killSoon);
+  }
 }

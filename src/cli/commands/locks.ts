@@ -1,20 +1,16 @@
 /** `locks` lists lock holders and waiters. */
-import { NO_ID } from "../../api/schema/messages.ts";
+import type { KeyValue } from "../../client/kv.ts";
 import { isLockKey } from "../../client/recipes/locks/candidates.ts";
-import { decodeText, encodeText } from "../../host/text.ts";
-import { ASKING_OPTIONS, withRemote } from "../remote.ts";
+import { decodeText } from "../../host/text.ts";
+import { withClient } from "../client.ts";
 import { isJson, type ProgramCommand } from "../command.ts";
 import { EXIT } from "../exit.ts";
-import { prefixRangeEnd } from "../key-range.ts";
-import { shown, table, type KeyValueMessage } from "../output.ts";
-import { pages } from "../range-pages.ts";
+import { prefixOf } from "../key-range.ts";
+import { shown, table } from "../output.ts";
+import { ASKING_OPTIONS } from "../remote.ts";
 
 /** Maximum number of keys scanned. */
 const LOCK_KEYS_MAX = 100_000;
-
-async function* keysOf(answers: ReturnType<typeof pages>): AsyncGenerator<KeyValueMessage> {
-  for await (const { kvs } of answers) yield* kvs;
-}
 
 export const locks: ProgramCommand = {
   spec: {
@@ -25,32 +21,27 @@ export const locks: ProgramCommand = {
     options: ASKING_OPTIONS,
   },
   run: async (line, world) => {
-    const prefix = encodeText(line.optionalWord("prefix") ?? "");
-    const interval =
-      prefix.length === 0
-        ? { key: Uint8Array.of(0), range_end: Uint8Array.of(0) }
-        : { key: prefix, range_end: prefixRangeEnd(prefix) };
-    const byName = new Map<string, KeyValueMessage[]>();
+    const byName = new Map<string, KeyValue[]>();
     let left = LOCK_KEYS_MAX;
-    await withRemote(line, world, async (remote) => {
-      for await (const kv of keysOf(pages(remote, interval))) {
+    await withClient(line, world, async ({ client, signal }) => {
+      for await (const kv of client.scan(prefixOf(line), { signal })) {
         if (left-- <= 0) {
           world.say(`only the first ${LOCK_KEYS_MAX} keys were looked at; give a PREFIX to see others`);
           break;
         }
-        const [, name] = /^(.*)\/[^/]+$/s.exec(decodeText(kv.key) ?? "") ?? [];
-        if (name === undefined || kv.lease === NO_ID || !isLockKey({ keyBytes: kv.key, lease: kv.lease })) continue;
+        const [, name] = /^(.*)\/[^/]+$/s.exec(decodeText(kv.keyBytes) ?? "") ?? [];
+        if (name === undefined || !isLockKey(kv)) continue;
         const holders = byName.get(name);
         if (holders === undefined) byName.set(name, [kv]);
         else holders.push(kv);
       }
     });
     const found = [...byName].map(([name, kvs]) => {
-      const [holder, ...waiting] = kvs.toSorted((left, right) => left.create_revision - right.create_revision);
+      const [holder, ...waiting] = kvs.toSorted((left, right) => left.createRevision - right.createRevision);
       return {
         name,
         lease: holder?.lease ?? "",
-        token: holder?.create_revision ?? 0,
+        token: holder?.createRevision ?? 0,
         value: shown(holder?.value ?? new Uint8Array(0)),
         waiting: waiting.length,
       };

@@ -1,11 +1,10 @@
 /** `tree` shows keys as a tree of their paths. */
-import { encodeText } from "../../host/text.ts";
-import { ASKING_OPTIONS, withRemote } from "../remote.ts";
+import { withClient } from "../client.ts";
+import { ASKING_OPTIONS } from "../remote.ts";
 import { isJson, type ProgramCommand } from "../command.ts";
 import { EXIT, usageError } from "../exit.ts";
-import { prefixRangeEnd } from "../key-range.ts";
+import { prefixOf } from "../key-range.ts";
 import { shown } from "../output.ts";
-import { pages } from "../range-pages.ts";
 
 /** Maximum number of keys shown. */
 const SHOWN_KEYS_MAX = 100_000;
@@ -27,20 +26,13 @@ export const tree: ProgramCommand = {
     ],
   },
   run: async (line, world) => {
-    const prefix = encodeText(line.optionalWord("prefix") ?? "");
-    const interval =
-      prefix.length === 0
-        ? { key: Uint8Array.of(0), range_end: Uint8Array.of(0) }
-        : { key: prefix, range_end: prefixRangeEnd(prefix) };
     const depth = line.number("depth") ?? Number.POSITIVE_INFINITY;
     if (depth < 1) throw usageError("--depth must be at least 1");
     const root: Branch = { branches: new Map(), keys: 0 };
-    await withRemote(line, world, async (remote) => {
-      for await (const { kvs, count } of pages(remote, { ...interval, keys_only: true })) {
-        for (const { key } of kvs.slice(0, SHOWN_KEYS_MAX - root.keys)) grow(root, shown(key));
-        if (root.keys < SHOWN_KEYS_MAX) continue;
-        if (count > kvs.length) world.say(`only the first ${SHOWN_KEYS_MAX} keys are shown`);
-        break;
+    await withClient(line, world, async ({ client, signal }) => {
+      for await (const { keyBytes } of client.scan(prefixOf(line), { keysOnly: true, signal })) {
+        if (root.keys === SHOWN_KEYS_MAX) return world.say(`only the first ${SHOWN_KEYS_MAX} keys are shown`);
+        grow(root, shown(keyBytes));
       }
     });
     if (isJson(line, world)) await world.print(`${JSON.stringify(asObject(root))}\n`);

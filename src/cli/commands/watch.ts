@@ -1,19 +1,15 @@
 /** `watch` prints the changes to a key or range, optionally running a command for each. */
 import { decodeText } from "../../host/text.ts";
 import { spawn } from "node:child_process";
-import { isTokenRefused } from "../../api/refused-logins.ts";
-import type { ProtoMessage } from "../../api/schema/messages.ts";
-import { RpcError, GrpcStatus } from "../../rpc/index.ts";
+import type { WatchEvent } from "../../client/watch.ts";
+import { EngineError, messageOf } from "../../errors.ts";
+import { toGrpcError, doneIfInterrupted, withClient, type CommandClient } from "../client.ts";
 import { isJson, OUTPUT_OPTION, type ProgramCommand, type World } from "../command.ts";
 import { EXIT, ExitError, usageError, type ExitCode } from "../exit.ts";
-import { keyRangeOf, RANGE_OPTIONS, type KeyRangeFields } from "../key-range.ts";
-import { jsonBytes, jsonPair, shown } from "../output.ts";
-import { pause } from "../pause.ts";
-import { REMOTE_OPTIONS, remoteOf, type Remote } from "../remote.ts";
+import { keyRangeOf, RANGE_OPTIONS, clientTargetOf } from "../key-range.ts";
+import { jsonBytes, jsonKeyValue, shown } from "../output.ts";
+import { REMOTE_OPTIONS } from "../remote.ts";
 
-/** How long to keep reconnecting after the server is lost. */
-const RESUME_MS = 30_000;
-const RETRY_MS = 200;
 /**
  * Operating systems limit the size of the environment, so a larger value is passed only on the
  * command's stdin.
@@ -45,161 +41,80 @@ export const watch: ProgramCommand = {
     ],
   },
   run: async (line, world) => {
-    const range = keyRangeOf(line);
+    const target = clientTargetOf(keyRangeOf(line));
+    // connect() accepts an empty range, which would never have an event. etcd's Watch rejects it.
+    if (typeof target === "object" && "end" in target && Buffer.compare(Buffer.from(target.start), Buffer.from(target.end!)) >= 0)
+      throw new ExitError(EXIT.refused, "the watch was ended: mvcc: watcher range is empty");
     const countMax = line.number("count") ?? Number.POSITIVE_INFINITY;
     if (countMax < 1) throw usageError("--count must be at least 1");
     const startRevision = line.number("rev") ?? 0;
     if (startRevision < 0) throw usageError("--rev cannot be negative");
-    const remote = remoteOf(line, world);
-    try {
-      const settings = {
-        range,
-        startRevision,
-        prevKv: line.flag("prev-kv"),
-        json: isJson(line, world),
-        command: line.rest,
-        countMax,
-      };
-      return await new Following(remote, world, settings).run();
-    } catch (error) {
-      if (world.signal.aborted) return EXIT.done;
-      throw error;
-    } finally {
-      await remote.close();
-    }
+    const json = isJson(line, world);
+    /** The first revision that has not been printed completely. 0 means now. */
+    let next = startRevision;
+    const follow = async ({ client, signal }: CommandClient): Promise<ExitCode> => {
+      const watching = client.watch(target, { fromRevision: next || undefined, prevKv: line.flag("prev-kv"), signal });
+      let count = 0;
+      try {
+        next = (await watching.ready()).revision + 1;
+        for await (const batch of watching) {
+          const { revision } = batch;
+          for (const event of batch.kind === "events" ? batch.events : []) {
+            await world.print(json ? eventLine(event, revision) : eventText(event));
+            if (line.rest.length > 0) await runFor(event, revision, line.rest, world);
+            if (++count >= countMax) return EXIT.done;
+            signal.throwIfAborted();
+          }
+          next = "more" in batch ? revision : revision + 1;
+        }
+      } catch (error) {
+        throw explained(error);
+      }
+      signal.throwIfAborted();
+      return EXIT.done;
+    };
+    const onConnectionLost = (reason: string): void =>
+      world.say(`${reason}: the watch ${next === 0 ? "begins" : `goes on at revision ${next}`} when a server answers`);
+    return withClient(line, world, follow, { onConnectionLost }).catch((error: unknown) => doneIfInterrupted(error, world));
   },
 };
 
-interface FollowingSettings {
-  readonly range: KeyRangeFields;
-  readonly startRevision: number;
-  readonly prevKv: boolean;
-  readonly json: boolean;
-  readonly command: readonly string[];
-  readonly countMax: number;
-}
-
-/** A watch that resumes on a new stream when its stream is lost. */
-class Following {
-  readonly #remote: Remote;
-  readonly #world: World;
-  readonly #settings: FollowingSettings;
-  /** Start revision of the next stream. 0 means now. */
-  #next: number;
-  /** Revision of the last event printed, and how many of that revision's events were printed. */
-  #shown: { readonly revision: number; count: number } = { revision: 0, count: 0 };
-  #count = 0;
-  /** When a server last responded, or undefined if none has. */
-  #heardAt: number | undefined;
-
-  constructor(remote: Remote, world: World, settings: FollowingSettings) {
-    this.#remote = remote;
-    this.#world = world;
-    this.#settings = settings;
-    this.#next = settings.startRevision;
-  }
-
-  async run(): Promise<ExitCode> {
-    let isTold = false;
-    for (;;) {
-      const heardAt = this.#heardAt;
-      try {
-        return await this.#stream();
-      } catch (error) {
-        const isGone = RpcError.is(error) && (error.code === GrpcStatus.UNAVAILABLE || error.code === GrpcStatus.CANCELLED);
-        // Fail immediately if no server was ever reached.
-        if (isGone && error.mayHaveRun) this.#heardAt ??= performance.now();
-        if (!isGone || this.#heardAt === undefined || this.#world.signal.aborted) throw error;
-        if (this.#heardAt !== heardAt) isTold = false;
-        else if (performance.now() - this.#heardAt > RESUME_MS) throw error;
-        const where = this.#next === 0 ? "begins" : `goes on at revision ${this.#next}`;
-        if (!isTold) this.#world.say(`${error.message}: the watch ${where} when a server answers`);
-        isTold = true;
-        await pause(RETRY_MS, this.#world.signal);
-        // The 30 seconds count from when the server was lost.
-        if (this.#heardAt !== heardAt) this.#heardAt = performance.now();
-      }
-    }
-  }
-
-  async #stream(): Promise<ExitCode> {
-    const { range, prevKv, json, command, countMax } = this.#settings;
-    const request = { create_request: { ...range, start_revision: this.#next, prev_kv: prevKv, fragment: true } };
-    const call = this.#remote.stream("etcdserverpb.Watch", "Watch", request, { signal: this.#world.signal, check: checkToken });
-    // A stream that resumes within a large revision replays it from its first event.
-    let skip = this.#next === this.#shown.revision ? this.#shown.count : 0;
-    for await (const answer of call) {
-      if (answer.canceled) throw cancelled(answer);
-      this.#heardAt = performance.now();
-      for (const event of answer.events) {
-        const revision = event.kv?.mod_revision ?? 0;
-        if (revision === this.#shown.revision && skip > 0) {
-          skip--;
-          continue;
-        }
-        if (revision === this.#shown.revision) this.#shown.count++;
-        else this.#shown = { revision, count: 1 };
-        await show(event, json, this.#world);
-        if (command.length > 0) await runFor(event, command, this.#world);
-        this.#count += 1;
-        if (this.#count >= countMax) return EXIT.done;
-      }
-      // While the watch is catching up, the header has the latest revision but the events are
-      // older, so the last event determines where to resume.
-      const last = answer.events.at(-1)?.kv?.mod_revision;
-      if (last !== undefined) this.#next = answer.fragment ? last : last + 1;
-      else if (!answer.created || this.#next === 0) this.#next = Math.max(this.#next, (answer.header?.revision ?? 0) + 1);
-    }
-    throw new RpcError(GrpcStatus.UNAVAILABLE, "the server ended the watch");
-  }
-}
-
-/** Throws if the watch was rejected because of its token, so that the command reauthenticates. */
-function checkToken({ canceled, cancel_reason: reason }: ProtoMessage<"etcdserverpb.WatchResponse">): void {
-  const refusal = new RpcError(GrpcStatus.UNKNOWN, reasonOf(reason));
-  if (canceled && isTokenRefused(refusal)) throw refusal;
-}
-
-/** Strips the status prefix that Go's error formatting adds to a cancel reason. */
-const reasonOf = (text: string): string => text.replace(/^rpc error: code = \w+ desc = /, "");
-
-function cancelled(answer: ProtoMessage<"etcdserverpb.WatchResponse">): ExitError {
-  if (answer.compact_revision > 0)
+function explained(error: unknown): unknown {
+  if (EngineError.is(error, "COMPACTED")) {
+    const { compactRevision } = error.details;
     return new ExitError(
       EXIT.refused,
-      `history before revision ${answer.compact_revision} is gone: begin with that revision, or without --rev`,
+      `history before revision ${compactRevision} is gone: begin with that revision, or without --rev`,
     );
-  return new ExitError(
-    EXIT.refused,
-    `the watch was ended: ${answer.cancel_reason === "" ? "no reason is given" : reasonOf(answer.cancel_reason)}`,
-  );
+  }
+  if (!EngineError.is(error, "PERMISSION_DENIED")) return error;
+  return new ExitError(EXIT.refused, `the watch was ended: ${messageOf(toGrpcError(error))}`);
 }
 
-async function show(event: ProtoMessage<"mvccpb.Event">, json: boolean, world: World): Promise<void> {
-  const { kv, prev_kv: before } = event;
-  if (kv === undefined) return;
-  if (json) return world.print(eventLine(event));
-  const previous = before === undefined ? "" : `${shown(before.key)}\n${shown(before.value)}\n`;
-  return world.print(`${event.type === 1 ? "DELETE" : "PUT"}\n${previous}${shown(kv.key)}\n${shown(kv.value)}\n`);
+function pairOf(event: WatchEvent): { readonly keyBytes: Uint8Array; readonly value: Uint8Array } {
+  return event.kind === "put" ? event.kv : { keyBytes: event.keyBytes, value: new Uint8Array(0) };
 }
 
-function eventLine({ type, kv, prev_kv: before }: ProtoMessage<"mvccpb.Event">): string {
-  if (kv === undefined) return "";
-  const prevKv = before === undefined ? {} : { prevKv: jsonPair(before, true) };
-  const pair = type === 1 ? { key: jsonBytes(kv.key) } : jsonPair(kv, true);
-  return `${JSON.stringify({ kind: type === 1 ? "delete" : "put", revision: kv.mod_revision, ...pair, ...prevKv })}\n`;
+function eventText(event: WatchEvent): string {
+  const pairs = event.prevKv === undefined ? [pairOf(event)] : [event.prevKv, pairOf(event)];
+  return `${event.kind.toUpperCase()}\n${pairs.map(({ keyBytes, value }) => `${shown(keyBytes)}\n${shown(value)}\n`).join("")}`;
+}
+
+function eventLine(event: WatchEvent, revision: number): string {
+  const prevKv = event.prevKv === undefined ? {} : { prevKv: jsonKeyValue(event.prevKv) };
+  const pair = event.kind === "put" ? jsonKeyValue(event.kv) : { key: jsonBytes(event.keyBytes) };
+  return `${JSON.stringify({ kind: event.kind, revision, ...pair, ...prevKv })}\n`;
 }
 
 /** Runs the command for one event and resolves when it exits. Failures are reported on stderr. */
-async function runFor(event: ProtoMessage<"mvccpb.Event">, command: readonly string[], world: World): Promise<void> {
-  const { kv } = event;
-  if (kv === undefined) return;
+async function runFor(event: WatchEvent, revision: number, command: readonly string[], world: World): Promise<void> {
+  const kv = pairOf(event);
   const [file = "", ...args] = command;
   const environment = {
     ...world.environment,
-    ETCD_WATCH_REVISION: String(kv.mod_revision),
-    ETCD_WATCH_EVENT_TYPE: event.type === 1 ? "DELETE" : "PUT",
-    ETCD_WATCH_KEY: variable(kv.key),
+    ETCD_WATCH_REVISION: String(revision),
+    ETCD_WATCH_EVENT_TYPE: event.kind.toUpperCase(),
+    ETCD_WATCH_KEY: variable(kv.keyBytes),
     ...(kv.value.length > VARIABLE_BYTES_MAX ? {} : { ETCD_WATCH_VALUE: variable(kv.value) }),
   };
   await new Promise<void>((resolve) => {
@@ -217,7 +132,7 @@ async function runFor(event: ProtoMessage<"mvccpb.Event">, command: readonly str
     child.once("exit", (code, signal) => settle(code === 0 ? undefined : `${file} ended with ${signal ?? `code ${code}`}`));
     // The command does not have to read its stdin.
     child.stdin.on("error", () => {});
-    child.stdin.end(eventLine(event));
+    child.stdin.end(eventLine(event, revision));
   });
 }
 

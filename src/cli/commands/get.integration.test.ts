@@ -1,10 +1,10 @@
 /** Tests pagination of a range whose values are too large for the default page size. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Engine } from "../index.ts";
-import { serve } from "../server/index.ts";
-import { EXIT } from "./exit.ts";
-import { run } from "./test/world.ts";
+import { Engine } from "../../index.ts";
+import { serve } from "../../server/index.ts";
+import { EXIT } from "../exit.ts";
+import { run } from "../test/world.ts";
 
 test("get prints all keys when large values after small ones overflow a response", { timeout: 60_000 }, async (context) => {
   const engine = await Engine.open({ dataDir: "memory:" });

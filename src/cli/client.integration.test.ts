@@ -1,0 +1,67 @@
+/** Tests how the commands that use connect() choose a server, and what they do when it goes down. */
+import assert from "node:assert/strict";
+import { test, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { freePorts } from "../host/node-free-ports.ts";
+import { until } from "../host/test/until.ts";
+import { Engine } from "../index.ts";
+import { ListeningServer } from "../rpc/test/listening-server.ts";
+import { serve, type Server } from "../server/index.ts";
+import { startServed } from "../server/test/wire.ts";
+import { EXIT } from "./exit.ts";
+import { askerOf, startCommand } from "./test/auth-commands.ts";
+import { run } from "./test/world.ts";
+
+const SOON = { timeout: 120_000 };
+
+/** Returns the flags for two servers. The first goes down on its first call, and the second starts a little later. */
+async function startFailover(context: TestContext): Promise<readonly string[]> {
+  const engine = await Engine.open({ dataDir: "memory:" });
+  await engine.put("k", "v");
+  const [other = 0] = await freePorts(1);
+  let server: Promise<Server> | undefined;
+  const codec = (bytes: Uint8Array): Uint8Array => bytes;
+  const codecs = { encodeRequest: codec, decodeRequest: codec, encodeResponse: codec, decodeResponse: codec };
+  const leaving = new ListeningServer();
+  context.after(async () => {
+    await leaving.close();
+    await (await server)?.close();
+    await engine.close();
+  });
+  leaving.add({ path: "/d_engine.remote.Remote/Calls", kind: "bidi", ...codecs }, () => {
+    server ??= leaving
+      .close()
+      .then(() => sleep(300))
+      .then(() => serve(engine, { listen: `127.0.0.1:${other}` }));
+    return new Promise<void>(() => {});
+  });
+  return ["--endpoints", `127.0.0.1:${await leaving.listen()},127.0.0.1:${other}`, "--timeout", "1m"];
+}
+
+test("lock tries another server if the first goes down without responding", SOON, async (context) => {
+  const { code, stderr } = await run(["lock", "l", ...(await startFailover(context)), "--", process.execPath, "-e", ""]);
+  assert.deepEqual([code, stderr], [EXIT.done, ""]);
+});
+
+test("watch tries another server if the first goes down before the watch starts", SOON, async (context) => {
+  const { code, stdout, stderr } = await run(["watch", "k", "--rev", "1", "--count", "1", ...(await startFailover(context))]);
+  assert.deepEqual([code, stdout], [EXIT.done, "PUT\nk\nv\n"]);
+  assert.match(stderr, /the watch goes on at revision 1 when a server answers/);
+});
+
+test("a holder exits when its key is deleted, and a waiter when it has had no server for its TTL", SOON, async (context) => {
+  const { address, engine, server } = await startServed(context, {}, { thread: "inline" });
+  const holder = startCommand(context, askerOf(address), "lock a --ttl 60 --timeout 1m");
+  await holder.printed(/\n/);
+  await engine.delete(holder.stdout().trim());
+  const lost = await holder.ended;
+  assert.equal(lost.code, EXIT.refused);
+  assert.match(lost.stderr, /a was lost: its key was deleted/);
+
+  await engine.lock("b", { ttlMs: 600_000 });
+  const waiter = startCommand(context, askerOf(address), "lock b --ttl 1 --timeout 1m");
+  await until(async () => !waiter.isRunning() || (await engine.count({ prefix: "b/" })) === 2);
+  await server.close({ timeoutMs: 0 });
+  const { code, stderr } = await waiter.ended;
+  assert.deepEqual([code, stderr], [EXIT.refused, "d-engine: b was lost: its lease could not be renewed in time\n"]);
+});

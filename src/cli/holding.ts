@@ -1,0 +1,88 @@
+/** Holds a lock or a leadership for the commands `lock` and `elect`. */
+import { once } from "node:events";
+import type { Client } from "../client/client.ts";
+import type { Leadership } from "../client/lock.ts";
+import { KEY_GONE } from "../client/recipes/locks/candidate.ts";
+import { EngineError, messageOf } from "../errors.ts";
+import { TIMER_MS_MAX } from "../host/clock.ts";
+import { toGrpcError, withClient } from "./client.ts";
+import type { CommandLine, OptionSpec } from "./command-line.ts";
+import type { World } from "./command.ts";
+import { EXIT, ExitError, usageError, withLoginRemedy, type ExitCode } from "./exit.ts";
+
+export const TTL_OPTION: OptionSpec = {
+  name: "ttl",
+  kind: "number",
+  value: "SECONDS",
+  help: "Lease TTL: how long after this process dies another can take over. Default: 10",
+};
+
+const TTL_SECONDS = 10;
+const NOT_RENEWED = "its lease could not be renewed in time";
+/** After a loss the servers are probably unreachable, so the CLI does not wait for a full --timeout. */
+const LOST_TIMEOUT_MS = 500;
+
+export interface Holding {
+  readonly lock: Leadership;
+  readonly ttlMs: number;
+  /** Aborted when the command is interrupted or the lock is lost. */
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Acquires the lock, runs `use` and releases the lock. A lock is an election whose value is empty, as in etcdctl.
+ * Resolves with EXIT.no if the wait is interrupted, and rejects with an ExitError if the lock is lost.
+ */
+export function withHolding(
+  line: CommandLine,
+  world: World,
+  { name, value }: { readonly name: string; readonly value: string },
+  use: (holding: Holding) => Promise<ExitCode>,
+): Promise<ExitCode> {
+  const ttlMs = (line.number("ttl") ?? TTL_SECONDS) * 1_000;
+  if (ttlMs < 1_000) throw usageError("--ttl must be a whole number of seconds, at least 1");
+  return withClient(
+    line,
+    world,
+    async ({ client, timeoutMs, signal }) => {
+      const election = client.election(name);
+      // A campaign waits out any outage, but the command must fail if there is no quorum to begin with.
+      await election.leader({ signal });
+      const lock = await election.campaign({ value, ttlMs, signal }).catch((error: unknown) => {
+        if (world.signal.aborted) return undefined;
+        throw signal.aborted ? lostError(name, NOT_RENEWED) : error;
+      });
+      if (lock === undefined) return EXIT.no;
+      try {
+        const code = await use({ lock, ttlMs, signal: AbortSignal.any([world.signal, lock.signal]) });
+        if (lock.signal.aborted) throw lostError(name, await causeOfLoss(client, lock));
+        return code;
+      } finally {
+        // If this fails, the lease expires.
+        await lock.resign({ timeoutMs: lock.signal.aborted ? LOST_TIMEOUT_MS : timeoutMs }).catch(() => {});
+      }
+    },
+    { outageMsMax: Math.min(ttlMs, TIMER_MS_MAX) },
+  );
+}
+
+/** Resolves when the command is interrupted or the lock is lost. */
+export async function holdUntilEnd({ signal }: Holding): Promise<ExitCode> {
+  if (!signal.aborted) await once(signal, "abort");
+  return EXIT.done;
+}
+
+function lostError(name: string, cause: string): ExitError {
+  return new ExitError(EXIT.refused, `${name} was lost: ${cause}`);
+}
+
+/** A holder does not learn why its renewals failed, so this checks whether the user still has access to the key. */
+async function causeOfLoss(client: Client, { key, signal }: Leadership): Promise<string> {
+  const isDenial = (error: unknown): boolean =>
+    EngineError.is(error, "PERMISSION_DENIED") || EngineError.is(error, "UNAUTHENTICATED");
+  const error = await client
+    .txn({ success: [{ get: key }, { delete: key }] }, { timeoutMs: LOST_TIMEOUT_MS })
+    .catch((thrown: unknown) => thrown);
+  if (isDenial(error)) return `its lease may not be renewed: ${withLoginRemedy(messageOf(toGrpcError(error)))}`;
+  return messageOf(signal.reason).endsWith(KEY_GONE) ? KEY_GONE : NOT_RENEWED;
+}
