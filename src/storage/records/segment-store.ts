@@ -343,7 +343,7 @@ export class SegmentStore {
   #rewriteSlice(): void {
     if (this.#rewriting === undefined) {
       const segment = this.#segments[0]!;
-      assertInvariant(segment !== this.#current, "the segment that is written to is not rewritten");
+      assert(segment !== this.#current, "the segment that is written to is not rewritten");
       const reader = openStoreReader(this.#options, segment.number, this.#rewriteWindow);
       reader.nonce = segment.nonce;
       this.#rewriting = { segment, reader, offset: segment.headBytes };

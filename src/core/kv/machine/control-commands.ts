@@ -1,6 +1,6 @@
 /** The commands that write no keys: history retention, sessions, lease grants and the auth store. */
 import type { BatchSession } from "../../batch.ts";
-import { readAccountChange, type AccountChange } from "../accounts/account-change.ts";
+import { isTokenChange, readAccountChange, type AccountChange } from "../accounts/account-change.ts";
 import { NO_OWNER, sessionOwnerOf, type Caller } from "../accounts/caller.ts";
 import { quotaOf } from "../accounts/user-quota.ts";
 import { OP_COMPACT, OP_FREE_HISTORY, OP_HISTORY_LIMITS, OP_LEASE_GRANT, OP_SESSION_CLOSE } from "../commands/command.ts";
@@ -98,7 +98,7 @@ export function applyAccountChange(context: CommandContext, onChanged: AccountsL
   if (change === undefined) return context.reject("malformed");
   const refusal = data.accounts.apply(change);
   if (refusal !== undefined) return context.reject(refusal);
-  if (change.kind !== "logIn" && change.kind !== "logOut") data.tallies.follow();
+  if (!isTokenChange(change)) data.tallies.follow();
   if (change.kind === "deleteUser") disownSessions(context, change.user);
   onChanged(change, context.caller);
   if (context.wantsResult) context.results.accountsChanged(context.revision, context.index);

@@ -77,6 +77,8 @@ export class EntryApplier {
   entry: MachineEntry | undefined = undefined;
   /** The revision before the current or last entry. */
   revisionBefore = 1;
+  /** The oldest revision whose values the entry's results may have omitted. */
+  omittedRevision = 1;
   readonly #context: CommandContext;
   readonly #pins: Pins;
   readonly #onAccountsChanged: AccountsListener;
@@ -112,7 +114,7 @@ export class EntryApplier {
     assert(this.entry === undefined, "one entry is applied at a time");
     const context = this.#context;
     this.entry = entry;
-    this.revisionBefore = context.revision;
+    this.revisionBefore = this.omittedRevision = context.revision;
     this.#wantsResults = wantsResults;
     this.#commandsDone = 0;
     this.#expiryDone = false;
@@ -323,6 +325,7 @@ export class EntryApplier {
     const budget = run.step(budgetBefore);
     if (!run.isDone) return budget;
     this.#txn = undefined;
+    this.omittedRevision = Math.min(this.omittedRevision, run.omittedRevision);
     context.keptBytes += run.keptBytes;
     context.revision = run.revision;
     if (!context.wantsResult) return budget;

@@ -271,7 +271,7 @@ export class KvMachine {
 
   /** If the results that were just returned lack values, pins the history that has them. */
   pinOmittedValues(): Pin | undefined {
-    return this.#context.results.omitsValues ? this.pin(Math.max(this.#freed, this.#applier.revisionBefore)) : undefined;
+    return this.#context.results.omitsValues ? this.pin(Math.max(this.#freed, this.#applier.omittedRevision)) : undefined;
   }
 
   /**
