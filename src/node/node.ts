@@ -106,7 +106,7 @@ export class Node {
       write: (write) => this.#components.calls.writeOwn(write),
       leaseClock: () => this.#raft?.leaseClock() ?? this.#state.clockMs,
       featureLevel: () => this.#raft?.configuration.featureLevel ?? 1,
-      clusterId: () => this.#identity.clusterId,
+      clusterId: () => this.#membership.identity.clusterId,
       accountsDoubt: () => (identity.hasAuth === true ? "all" : storage.recovered.log === undefined ? "data" : "none"),
       noteAuth: (isEnabled) => this.#membership.noteAuth(isEnabled),
     });

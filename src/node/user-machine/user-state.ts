@@ -16,7 +16,6 @@ import type { SnapshotMeta } from "../../core/raft/message.ts";
 import { EngineError, toWire } from "../../errors.ts";
 import type { Clock } from "../../host/clock.ts";
 import type { StateStore } from "../../storage/storage.ts";
-import { assert } from "../../core/assert.ts";
 import type { CallId, ToNode } from "../context/boundary.ts";
 import type {
   ReplicatedState,
