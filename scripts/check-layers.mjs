@@ -1,259 +1,117 @@
-// Checks cross-directory imports against the layering rules below (see ARCHITECTURE.md). Also
-// reports names exported by two files and comments that reference missing files. File-level cycles
-// are left to the linter.
-import { readFileSync, readdirSync } from "node:fs";
+// Checks the structure of src/ (see ARCHITECTURE.md): the imports between top-level directories, the
+// absence of import cycles between files and between directories, that exported names are unique,
+// and that comments name only files that exist. Type-only imports count like any other.
+import { readFileSync } from "node:fs";
 import path from "node:path";
-import { root } from "./prepare.mjs";
+import { filesUnder, root } from "./prepare.mjs";
 
-const source = path.join(root, "src");
-
-/** The layers that each layer may import. A nested path must precede its parent. */
-const layers = {
-  "core/raft": "core",
-  "core/kv": "core",
-  core: "core/raft",
-  host: "core errors.ts",
-  storage: "core core/raft host errors.ts thread-files.ts version.ts",
-  transport: "core core/raft host errors.ts",
-  node: "core core/raft core/kv host storage transport errors.ts thread-files.ts version.ts",
-  client: "core core/raft core/kv host storage transport node errors.ts thread-files.ts version.ts",
-  rpc: "core host errors.ts",
-  api: "core core/kv host rpc client errors.ts",
-  remote: "core core/raft core/kv host node client rpc api errors.ts index.ts thread-files.ts version.ts",
-  server: "core host api rpc client errors.ts thread-files.ts version.ts",
-  cli: "core core/kv host server api rpc client errors.ts index.ts version.ts",
-  testing: "core core/raft core/kv host storage transport node client api remote errors.ts index.ts",
+/** The layers that each layer may import, lowest first. A nested path must precede its parent. */
+const LAYERS = {
   "errors.ts": "",
   "version.ts": "",
   "thread-files.ts": "errors.ts version.ts",
-  "raft.ts": "core/raft client node storage",
-  "index.ts": "core core/raft core/kv host storage transport node client remote errors.ts",
+  "core/raft": "core",
+  "core/kv": "core",
+  core: "core/raft",
+  host: "errors.ts core",
+  rpc: "errors.ts host",
+  storage: "errors.ts version.ts thread-files.ts core core/raft host",
+  transport: "errors.ts core core/raft host",
+  protocol: "errors.ts core core/raft core/kv host storage transport",
+  node: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol",
+  client: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage protocol",
+  recipes: "errors.ts core host client",
+  engine: "errors.ts version.ts thread-files.ts core core/raft core/kv host storage transport protocol node client recipes",
+  wire: "errors.ts core core/kv host rpc protocol",
+  remote: "errors.ts version.ts thread-files.ts index.ts core core/raft core/kv host rpc protocol client recipes wire",
+  server: "errors.ts version.ts thread-files.ts core core/raft core/kv host rpc protocol client engine wire",
+  "index.ts": "errors.ts core/raft storage client engine remote",
+  "raft.ts": "storage node engine",
+  cli: "errors.ts version.ts index.ts core core/kv host rpc client recipes engine wire remote server",
+  testing: "errors.ts core core/raft core/kv host storage transport protocol node client engine wire remote server",
 };
 
-/**
- * The sibling parts that each part of a large layer may import, lowest part first. "." stands for
- * all top-level files of the layer that have no entry of their own. A path allows a single file of
- * a part.
- */
-const parts = {
-  "core/kv": {
-    "limits.ts": "",
-    table: "",
-    "refusals.ts": "limits.ts",
-    accounts: "limits.ts refusals.ts",
-    state: "limits.ts table refusals.ts accounts",
-    commands: "limits.ts table refusals.ts accounts",
-    reads: "limits.ts table state commands",
-    results: "limits.ts table refusals.ts accounts commands",
-    machine: "limits.ts table refusals.ts accounts state commands reads results",
-    snapshots: "limits.ts table refusals.ts accounts state machine",
-    watches: "table reads machine",
-  },
-  storage: {
-    "data-directory-lock.ts": "",
-    "storage-failure.ts": "",
-    "storage.ts": "storage-failure.ts",
-    "small-file.ts": "storage-failure.ts",
-    "identity-file.ts": "small-file.ts",
-    log: "storage-failure.ts storage.ts small-file.ts",
-    "log-store-suite.ts": "storage.ts",
-    "replacement.ts": "small-file.ts identity-file.ts log",
-    backup: "storage-failure.ts log",
-    "memory-storage.ts": "storage.ts log",
-    records: "storage-failure.ts log log-store-suite.ts",
-    "image.ts": "storage-failure.ts storage.ts records",
-    thread: "data-directory-lock.ts storage-failure.ts storage.ts identity-file.ts replacement.ts log records image.ts",
-    "index.ts": "storage.ts log-store-suite.ts memory-storage.ts records thread",
-  },
-  node: {
-    context: "",
-    frames: "",
-    "ending.ts": "context",
-    members: "context frames ending.ts",
-    stored: "context frames",
-    "user-machine": "context",
-    consensus: "context frames stored",
-    data: "context stored",
-    "real-environment.ts": "context user-machine",
-    "state-reports.ts": "context members stored",
-    "inspection.ts": "context stored consensus state-reports.ts",
-    leading: "context frames members consensus",
-    "open-state.ts": "context stored user-machine data",
-    "survivor.ts": "context members stored consensus",
-    "graceful-shutdown.ts": "members",
-    "call-router.ts": "context ending.ts members stored consensus state-reports.ts inspection.ts leading",
-    "components.ts": "context frames members stored consensus state-reports.ts leading call-router.ts",
-    "node.ts": "context frames ending.ts members consensus open-state.ts graceful-shutdown.ts components.ts",
-    threads: "context real-environment.ts node.ts",
-  },
-  client: {
-    ".": "",
-    certificates: ".",
-    audit: ".",
-    options: ". certificates audit",
-    calls: ". audit options",
-    "raft-node.ts": ". options",
-    data: ". calls",
-    leases: ". calls",
-    watches: ". calls",
-    auth: ". audit calls watches",
-    cluster: ". options calls data",
-    metrics: "audit calls data cluster",
-    recipes: ". calls/abort-listeners.ts calls/arguments.ts",
-    opening: ". auth audit certificates options calls raft-node.ts data leases watches cluster metrics recipes",
-  },
-  api: {
-    "answer-room.ts": "few-at-a-time.ts",
-    "few-at-a-time.ts": "",
-    "intervals.ts": "",
-    "refused-logins.ts": "",
-    schema: "",
-    "versions.ts": "",
-    codec: "schema",
-    remote: "answer-room.ts schema",
-    "etcd-errors.ts": "codec",
-    logins: "etcd-errors.ts refused-logins.ts",
-    "kv-responses.ts": "codec",
-    "handlers.ts": "schema codec etcd-errors.ts",
-    "range-pages.ts": "kv-responses.ts",
-    "waiting-requests.ts": "answer-room.ts etcd-errors.ts",
-    "backend.ts": "answer-room.ts range-pages.ts waiting-requests.ts",
-    "watch-responses.ts": "codec kv-responses.ts backend.ts",
-    "long-revision.ts": "etcd-errors.ts backend.ts watch-responses.ts",
-    "service-context.ts": "answer-room.ts few-at-a-time.ts schema etcd-errors.ts kv-responses.ts backend.ts long-revision.ts",
-    watches: "intervals.ts schema etcd-errors.ts handlers.ts backend.ts watch-responses.ts long-revision.ts service-context.ts",
-    services:
-      "intervals.ts schema versions.ts codec etcd-errors.ts kv-responses.ts handlers.ts range-pages.ts backend.ts service-context.ts watches few-at-a-time.ts answer-room.ts remote logins",
-    auth: "intervals.ts schema etcd-errors.ts backend.ts logins services",
-    "api.ts": "schema handlers.ts backend.ts service-context.ts logins services auth",
-    "index.ts": "few-at-a-time.ts handlers.ts range-pages.ts backend.ts api.ts auth",
-  },
-  remote: {
-    "options.ts": "",
-    routing: "",
-    grpc: "options.ts",
-    etcd: "routing grpc",
-    ".": "options.ts routing grpc etcd",
-  },
-  server: {
-    "advertised.ts": "",
-    "call-counts.ts": "",
-    "listen-addresses.ts": "",
-    "open-files.ts": "",
-    "counted-calls.ts": "call-counts.ts",
-    "serve-options.ts": "advertised.ts listen-addresses.ts",
-    "handshakes.ts": "open-files.ts",
-    "strangers.ts": "",
-    "listeners.ts": "strangers.ts handshakes.ts listen-addresses.ts open-files.ts serve-options.ts",
-    "metrics.ts": "call-counts.ts open-files.ts counted-calls.ts",
-    http: "serve-options.ts strangers.ts metrics.ts",
-    "admission.ts": "http",
-    threads:
-      "admission.ts call-counts.ts listen-addresses.ts open-files.ts listeners.ts serve-options.ts strangers.ts metrics.ts http",
-    "serve.ts": "advertised.ts listen-addresses.ts listeners.ts serve-options.ts http threads",
-    "index.ts": "serve.ts",
-  },
-};
+/** Recipes use the public client API. Of the client's subdirectories, only these helpers are theirs too. */
+const RECIPE_HELPERS = ["client/calls/abort-listeners.ts", "client/calls/arguments.ts"];
 
-/** Parts whose allowed imports override their layer's. Recipes must also run without a local node. */
-const narrowParts = {
-  // The connect() protocol uses the node's messages and is independent of sockets.
-  "api/remote": "core core/raft core/kv host node client errors.ts",
-  "client/recipes": "core host errors.ts",
-};
+const IMPORT = /^\s*(?:import|export)\s[^;'"]*?from\s*["'](\.[^"']+)["']|\bimport\s*\(?\s*["'](\.[^"']+)["']/gm;
+const EXPORT = /^export (?:declare )?(?:abstract )?(?:async )?(?:interface|type|class|const|function\*?) (\w+)/gm;
 
-const importPattern =
-  /^\s*(?:import|export)\s[^;'"]*?from\s*["']([^"']+)["']|^\s*import\s*["']([^"']+)["']|\bimport\(\s*["']([^"']+)["']\s*\)/gm;
-const exportPattern = /^export (?:declare )?(?:abstract )?(?:async )?(?:interface|type|class|const|function\*?) (\w+)/gm;
-
-function* filesUnder(directory) {
-  for (const entry of readdirSync(directory, { withFileTypes: true })) {
-    const full = path.join(directory, entry.name);
-    if (entry.isDirectory()) yield* filesUnder(full);
-    else if (entry.name.endsWith(".ts")) yield path.relative(source, full).split(path.sep).join("/");
-  }
-}
-
+const listFiles = (top) =>
+  [...filesUnder(path.join(root, top))]
+    .filter((file) => file.endsWith(".ts"))
+    .map((file) => path.relative(root, file).replaceAll(path.sep, "/"));
 const isTest = (file) => file.endsWith(".test.ts") || file.includes("/test/");
-const layerOf = (file) => Object.keys(layers).find((layer) => file === layer || file.startsWith(`${layer}/`));
+const layerOf = (file) => Object.keys(LAYERS).find((layer) => file === layer || file.startsWith(`${layer}/`));
 
-/** Returns the part of the layer that contains the file, or undefined if the layer has no parts. */
-function partOf(file, layer) {
-  const known = parts[layer];
-  if (known === undefined) return undefined;
-  const inside = file.slice(layer.length + 1);
-  if (inside.includes("/")) return inside.slice(0, inside.indexOf("/"));
-  return known[inside] === undefined ? "." : inside;
+/** Returns the subdirectory of its layer that contains the file, or the file itself if there is none. */
+function partOf(file) {
+  const depth = layerOf(file).split("/").length;
+  return file.split("/", depth + 1).join("/");
 }
 
-function importsOf(file, text) {
-  const found = [];
-  for (const match of text.matchAll(importPattern)) {
-    const name = match[1] ?? match[2] ?? match[3];
-    const line = text.slice(0, match.index).split("\n").length;
-    if (name.startsWith(".")) found.push({ target: path.posix.normalize(path.posix.join(path.posix.dirname(file), name)), line });
-  }
-  return found;
+/** Returns why `file` may not import `target`, or undefined if it may. */
+function checkImport(file, target) {
+  const [from, to] = [layerOf(file), layerOf(target)];
+  // Tests may import higher layers, but core/raft and core/kv stay independent even there.
+  if (isTest(file)) return from.startsWith("core/") && to?.startsWith("core/") && to !== from ? from : undefined;
+  if (isTest(target) || to === undefined) return "shipped code";
+  if (from === "recipes" && /^client\/.*\//.test(target) && !RECIPE_HELPERS.includes(target)) return from;
+  return to === from || LAYERS[from].split(" ").includes(to) ? undefined : from;
+}
+
+/** Returns the cycles that a depth-first search finds, each as a list of vertices. */
+function findCycles(graph) {
+  const cycles = [];
+  const visited = new Set();
+  const visit = (vertex, trail) => {
+    if (trail.includes(vertex)) cycles.push([...trail.slice(trail.indexOf(vertex)), vertex]);
+    if (visited.has(vertex)) return;
+    visited.add(vertex);
+    for (const next of graph.get(vertex) ?? []) visit(next, [...trail, vertex]);
+  };
+  for (const vertex of graph.keys()) visit(vertex, []);
+  return cycles;
 }
 
 const problems = [];
 const exporters = new Map();
-const files = [...filesUnder(source)];
-/** Comments may also name files outside src/. */
-const knownFiles = ["src", "test", "bench"].flatMap((top) =>
-  [...filesUnder(path.join(root, top))].map((file) => path.posix.join("src", file)),
-);
+const fileGraph = new Map();
+const partGraph = new Map();
+const addEdge = (graph, from, to) => from === to || graph.set(from, (graph.get(from) ?? new Set()).add(to));
+const knownFiles = ["src", "test", "bench"].flatMap(listFiles);
 
-for (const file of files) {
-  const text = readFileSync(path.join(source, file), "utf8");
-  const layer = layerOf(file);
-  if (layer === undefined) {
-    problems.push(`src/${file}: no layer in scripts/check-layers.mjs holds this file`);
+for (const source of listFiles("src")) {
+  const file = source.slice("src/".length);
+  const text = readFileSync(path.join(root, source), "utf8");
+  if (layerOf(file) === undefined) {
+    problems.push(`${source}: not in any layer of scripts/check-layers.mjs`);
     continue;
   }
-  const part = partOf(file, layer);
-  if (part !== undefined && !isTest(file) && parts[layer][part] === undefined) {
-    problems.push(`src/${file}: scripts/check-layers.mjs has no line for ${layer}/${part}`);
-    continue;
-  }
-  for (const { target, line } of importsOf(file, text)) {
-    const to = layerOf(target);
-    if (isTest(file)) {
-      // Tests may import higher layers, such as the simulator, but core/raft and core/kv must stay
-      // independent of each other even in tests.
-      const areStrangers = layer.startsWith("core/") && to?.startsWith("core/") && to !== layer;
-      if (areStrangers) problems.push(`src/${file}:${line}: ${layer} may not import ${target}`);
-    } else if (isTest(target)) {
-      problems.push(`src/${file}:${line}: imports ${target}, which belongs to the tests`);
-    } else if (to !== layer) {
-      const importer = `${layer}/${part}` in narrowParts ? `${layer}/${part}` : layer;
-      const allowed = narrowParts[importer] ?? layers[layer];
-      if (!allowed.split(" ").includes(to)) problems.push(`src/${file}:${line}: ${importer} may not import ${target}`);
-    } else if (part !== undefined) {
-      const toPart = partOf(target, layer);
-      const allowed = parts[layer][part].split(" ");
-      if (toPart !== part && !allowed.includes(toPart) && !allowed.includes(target.slice(layer.length + 1))) {
-        problems.push(`src/${file}:${line}: ${layer}/${part} may not import ${target}`);
-      }
+  for (const match of text.matchAll(IMPORT)) {
+    const target = path.posix.join(path.posix.dirname(file), match[1] ?? match[2]);
+    const importer = checkImport(file, target);
+    if (importer !== undefined) problems.push(`${source}: ${importer} may not import ${target}`);
+    else if (!isTest(file)) {
+      addEdge(fileGraph, file, target);
+      addEdge(partGraph, partOf(file), partOf(target));
     }
   }
   for (const [, comment] of text.matchAll(/^\s*(?:\/?\*+|\/\/)(.*)$/gm)) {
     for (const [, name] of comment.matchAll(/(?<![\w@/.-])((?:[\w-]+\/)*[\w.-]*\w\.ts)\b/g)) {
-      if (!knownFiles.some((each) => each === name || each.endsWith(`/${name}`))) {
-        problems.push(`src/${file}: a comment names ${name}, which does not exist`);
-      }
+      if (!knownFiles.some((known) => known === name || known.endsWith(`/${name}`)))
+        problems.push(`${source}: a comment names ${name}, which does not exist`);
     }
   }
-  // CLI commands are named as users type them, such as "get" and "put", so they may clash with
-  // other exports.
+  // CLI commands are named as users type them, such as "get" and "put", and so may clash.
   if (isTest(file) || file.startsWith("cli/commands/") || file === "index.ts" || file === "raft.ts") continue;
-  for (const [, name] of text.matchAll(exportPattern)) {
-    const other = exporters.get(name);
-    if (other !== undefined && other !== file)
-      problems.push(`src/${file}: exports ${name}, and so does src/${other}: one of them needs another name`);
-    exporters.set(name, file);
+  for (const [, name] of text.matchAll(EXPORT)) {
+    const other = exporters.get(name) ?? source;
+    if (other !== source) problems.push(`${source}: exports ${name}, as does ${other}; rename one of them`);
+    exporters.set(name, source);
   }
 }
 
-for (const problem of problems) process.stdout.write(`${problem}\n`);
-process.exitCode = problems.length === 0 ? 0 : 1;
+const cycles = [...findCycles(fileGraph), ...findCycles(partGraph)].map((cycle) => `import cycle: ${cycle.join(" -> ")}`);
+for (const problem of new Set([...problems, ...cycles])) process.stdout.write(`${problem}\n`);
+process.exitCode = problems.length + cycles.length === 0 ? 0 : 1;
