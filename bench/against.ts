@@ -45,7 +45,7 @@ const WATCHED: Loads = {
 const COMPARISONS: Readonly<Record<string, Comparison>> = {
   writes: { nodes: 3, mode: "durable", loads: WRITES },
   three: { nodes: 3, mode: "durable", loads: { ...OTHERS, "transaction, 100 clients": { operation: "txn" }, ...WATCHED } },
-  one: { nodes: 1, mode: "durable", loads: { ...WRITES, ...OTHERS, "write, beside backups": { backups: true } } },
+  one: { nodes: 1, mode: "durable", loads: { ...WRITES, ...OTHERS, "write, during backups": { backups: true } } },
   relaxed: { nodes: 3, mode: "relaxed", loads: WRITES },
   slow: { nodes: 3, mode: "slow", loads: WRITES },
   store: { nodes: 3, mode: "memory", loads: { "write, 100 clients": {} } },
@@ -86,11 +86,15 @@ async function compare(
     }
     await Promise.all(clusters.map((cluster) => cluster.close()));
   }
-  print(`\n${nodes === 1 ? "One node" : "Three nodes"}, ${mode}: this build over ${checkouts.join(", and over ")} (medians)`);
+  print(
+    `\n${nodes === 1 ? "One node" : "Three nodes"}, ${mode}: this build relative to ${checkouts.join(", and to ")} (medians)`,
+  );
   for (const { name, rounds } of rows) {
     const ratio = (other: number, of: "perSecond" | "cpuPerOperationUs"): string =>
       median(rounds.map((round) => round[0]![of] / round[other + 1]![of])).toFixed(2);
-    const cells = checkouts.map((_, other) => `rate ${ratio(other, "perSecond")}, CPU ${ratio(other, "cpuPerOperationUs")}`);
+    const cells = checkouts.map(
+      (_, other) => `throughput ${ratio(other, "perSecond")}, CPU ${ratio(other, "cpuPerOperationUs")}`,
+    );
     print(`  ${name.padEnd(40)}${cells.join("      ")}`);
   }
 }

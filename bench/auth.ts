@@ -46,7 +46,7 @@ export async function measureAuth({ directoryPrefix, quick, print, goals }: Sett
   try {
     const [off, on] = [await startSide(context, directoryPrefix), await startSide(context, directoryPrefix)];
     await enableAuth(on);
-    print(`\nAuth on, with tokens signed by RS256, beside auth off: ${CALLERS} callers over gRPC, one durable server each`);
+    print(`\nAuth enabled (RS256 tokens) vs. disabled: ${CALLERS} callers over gRPC, one durable server each`);
     for (const crowd of CROWDS) {
       for (const call of ["put", "get"] as const) {
         for (const side of [off, on]) await slice(side, crowd, call, quick ? 1 : 4);
@@ -56,7 +56,7 @@ export async function measureAuth({ directoryPrefix, quick, print, goals }: Sett
           pairs.push({ off: await next(off), on: await next(on) }, { on: await next(on), off: await next(off) });
         for (const side of ["off", "on"] as const) {
           const of = (figure: keyof Slice): string => round(median(pairs.map((pair) => pair[side][figure])));
-          const costs = `of a processor ${of("serverUs")} us in the server and ${of("clientUs")} us in the client`;
+          const costs = `CPU time ${of("serverUs")} us in the server and ${of("clientUs")} us in the client`;
           print(`  ${call}, ${crowd.name}, auth ${side}: ${of("perSecond")} per second, ${costs}`);
         }
         const shares = pairs.map((pair) => (100 * pair.on.perSecond) / pair.off.perSecond);
@@ -108,7 +108,7 @@ async function slice(side: Side, crowd: (typeof CROWDS)[number], call: "put" | "
       : client.call(KV, "Range", { key }, options[caller]);
   });
   const { failures, operations, cpuUs } = result;
-  if (failures > 0) throw new Error("calls have failed, so their cost means nothing");
+  if (failures > 0) throw new Error("some calls failed, so the measurement is invalid");
   const serverUs = (processorUs(side.pid) - before) / operations;
   return { perSecond: operations / result.seconds, serverUs, clientUs: cpuUs / operations };
 }

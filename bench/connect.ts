@@ -29,7 +29,7 @@ export async function measureConnect({ directoryPrefix, quick, print, goals }: S
       put: [(key) => ours.put(key, VALUE), (key) => theirs.put(key).value(VALUE).exec()],
       "linearizable get": [async (key) => (await ours.get(key))!.value, (key) => theirs.get(key).buffer()],
     };
-    print(`\nProcessor time in the client, ${CALLERS} callers, one durable server`);
+    print(`\nClient CPU time, ${CALLERS} callers, one durable server`);
     for (const [name, [own, other]] of Object.entries(calls)) {
       const pairs: (readonly [number, number])[] = [];
       while (pairs.length <= (quick ? 3 : 5)) pairs.push([await microsecondsOf(own, quick), await microsecondsOf(other, quick)]);
@@ -38,9 +38,7 @@ export async function measureConnect({ directoryPrefix, quick, print, goals }: S
       const [ownUs, otherUs] = ([0, 1] as const).map((side) => round(median(pairs.map((pair) => pair[side]))));
       print(`  ${name}: connect() ${ownUs} us, etcd3 ${otherUs} us`);
       const shares = pairs.map(([one, beside]) => (100 * one) / beside);
-      goals.push(
-        summarize(`connect(): processor time of a ${name}`, shares, { unit: "% of etcd3", required: 25, bound: "most" }),
-      );
+      goals.push(summarize(`connect(): CPU time per ${name}`, shares, { unit: "% of etcd3", required: 25, bound: "most" }));
     }
   } finally {
     for (const end of endings) await end();
@@ -53,6 +51,6 @@ async function microsecondsOf(call: Call, quick: boolean): Promise<number> {
   const { failures, cpuUs, operations } = await runLoad(load, (caller, count) =>
     call(KEYS[keyIndex(caller, count, KEYS.length)]!),
   );
-  if (failures > 0) throw new Error("calls have failed, so their cost means nothing");
+  if (failures > 0) throw new Error("some calls failed, so the measurement is invalid");
   return cpuUs / operations;
 }

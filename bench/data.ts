@@ -19,14 +19,16 @@ export async function measureIncrements({ directoryPrefix, quick, print, goals }
   for (let pair = 0; pair <= (quick ? 3 : 5); pair++) {
     const put = { name: "put, many keys", ...(await measure(cluster.nodes, { ...load, operation: "put" })) };
     const increment = { name: "increment, one key", ...(await measure(cluster.nodes, { ...load, operation: "increment" })) };
-    if (put.failures + increment.failures > 0) throw new Error("calls have failed, so their rate means nothing");
+    if (put.failures + increment.failures > 0) throw new Error("some calls failed, so the measurement is invalid");
     if (pair > 0) pairs.push({ share: (100 * increment.perSecond) / put.perSecond, rows: [put, increment] });
   }
   await cluster.close();
   print(`\nThree nodes, durable, ${CALLERS} callers`);
   print(rowsTable(pairs.toSorted((a, b) => a.share - b.share)[pairs.length >> 1]!.rows));
   const shares = pairs.map(({ share }) => share);
-  goals.push(summarize(`${CALLERS} increments of one key at once`, shares, { unit: "% of puts", required: 60, bound: "least" }));
+  goals.push(
+    summarize(`${CALLERS} concurrent increments of one key`, shares, { unit: "% of puts", required: 60, bound: "least" }),
+  );
 }
 
 export async function measureViewReads({ print, goals }: Setting): Promise<void> {
@@ -38,7 +40,7 @@ export async function measureViewReads({ print, goals }: Setting): Promise<void>
     const begunAt = performance.now();
     let found = 0;
     for (let count = 0; count < VIEW_READS; count++) found += view.get(keys[keyIndex(0, count, KEYS)]!)?.version ?? 0;
-    if (found !== VIEW_READS) throw new Error("the view lacks keys");
+    if (found !== VIEW_READS) throw new Error("the view is missing keys");
     return (1_000 * VIEW_READS) / (performance.now() - begunAt);
   });
   await engine.close();

@@ -31,8 +31,8 @@ export function measureDecisions({ quick, print, goals }: Setting): Promise<void
   for (const text of structuredClone(ofNode.copy())) ofThread.restore(JSON.parse(text));
   const megabytes = (usedBytes() - before) / 1e6;
   const name = `${round(USERS)} users, ${USER_ROLES} roles each, ${round(ROLES)} roles of ${RANGES} ranges`;
-  print(`\n${name}: ${round(megabytes)} MB for the node's accounts and one thread's copy`);
-  goals.push(summarize("accounts of the node and one thread", [megabytes], { unit: "MB", required: 100, bound: "most" }));
+  print(`\n${name}: ${round(megabytes)} MB for the node's auth store and one thread's copy`);
+  goals.push(summarize("auth store of the node and one thread", [megabytes], { unit: "MB", required: 100, bound: "most" }));
   const callers = Array.from({ length: USERS }, (_, user) => createCaller({ user: `user-${user}`, revision: ofNode.revision }));
   for (const what of ["key", "range"] as const) {
     for (const verdict of ["allowed", "denied"] as const) {
@@ -45,8 +45,8 @@ export function measureDecisions({ quick, print, goals }: Setting): Promise<void
       });
       // Discard the warm-up round.
       const times = Array.from({ length: quick ? 4 : 10 }, () => microsecondsOf(ofThread, questions, verdict)).slice(1);
-      const goal = summarize(`a decision: a ${what}, ${verdict}`, times, { unit: "us", required: 5, bound: "most" });
-      print(`  a ${what}, ${verdict}: ${round(goal.median)} us of a processor`);
+      const goal = summarize(`authorization check: ${what}, ${verdict}`, times, { unit: "us", required: 5, bound: "most" });
+      print(`  ${what}, ${verdict}: ${round(goal.median)} us of CPU time`);
       goals.push(goal);
     }
   }
@@ -58,7 +58,7 @@ function buildAccounts(): Accounts {
   const accounts = new Accounts();
   const apply = (change: AccountChange): void => {
     const refusal = accounts.apply(readAccountChange(packAccountChange(change))!);
-    if (refusal !== undefined) throw new Error(`${change.kind} was refused: ${refusal}`);
+    if (refusal !== undefined) throw new Error(`${change.kind} was rejected: ${refusal}`);
   };
   for (let role = 0; role < ROLES; role++) {
     const grant = (_: unknown, range: number): Grant => ["readwrite", `${prefixOf(role, range)}/`, `${prefixOf(role, range)}0`];
@@ -81,7 +81,7 @@ function microsecondsOf(
   const before = process.cpuUsage();
   for (const { caller, where } of questions) {
     if ((judge(accounts, caller, [{ kind: "write", where }])?.code ?? "allowed") !== verdict)
-      throw new Error("a decision is wrong");
+      throw new Error("unexpected authorization result");
   }
   const { user, system } = process.cpuUsage(before);
   return (user + system) / questions.length;

@@ -44,12 +44,10 @@ export async function withoutLeader({ directoryPrefix, quick, print, goals }: Se
     await leader.ask({ kind: "firstWrite" });
   }
   await cluster.close();
-  print(`\nWithout a leader after kill -9, from the kill to the first acknowledged write, default settings, ${kills} trials`);
+  print(`\nFailover after kill -9, from the kill to the first acknowledged write, default settings, ${kills} trials`);
   print(`  median ${round(median(times))} ms, best ${round(Math.min(...times))} ms, worst ${round(Math.max(...times))} ms`);
-  goals.push(summarize("without a leader after kill -9", times, { unit: "ms", required: 1_300, bound: "most" }));
-  goals.push(
-    summarize("without a leader after kill -9, worst", [Math.max(...times)], { unit: "ms", required: 4_000, bound: "most" }),
-  );
+  goals.push(summarize("failover after kill -9", times, { unit: "ms", required: 1_300, bound: "most" }));
+  goals.push(summarize("failover after kill -9, worst", [Math.max(...times)], { unit: "ms", required: 4_000, bound: "most" }));
 }
 
 /** Restarts one member while callers write through the others. */
@@ -92,9 +90,9 @@ export async function stoppedLeader({ directoryPrefix, quick, goals }: Setting):
     failures.push(result.failures);
   }
   await cluster.close();
-  const name = `the leader is closed, ${CLIENTS} clients write`;
-  goals.push(summarize(`${name}: longest call`, pauses, { unit: "ms", required: 300, bound: "most" }));
-  goals.push(summarize(`${name}: failed calls, of all trials`, [sum(failures)], { unit: "", required: 0, bound: "most" }));
+  const name = `leader shutdown, ${CLIENTS} writers`;
+  goals.push(summarize(`${name}: max latency`, pauses, { unit: "ms", required: 300, bound: "most" }));
+  goals.push(summarize(`${name}: failed calls in all trials`, [sum(failures)], { unit: "", required: 0, bound: "most" }));
 }
 
 /** Restarts all three members, one after another. */
@@ -109,9 +107,9 @@ export async function rollingRestart({ directoryPrefix, quick, goals }: Setting)
     failures.push(sum(results.map((result) => result.failures)));
   }
   await cluster.close();
-  const name = `rolling restart of three nodes, ${CLIENTS} clients write`;
-  goals.push(summarize(`${name}: pauses together`, pauses, { unit: "ms", required: 1_000, bound: "most" }));
-  goals.push(summarize(`${name}: failed calls, of all trials`, [sum(failures)], { unit: "", required: 0, bound: "most" }));
+  const name = `rolling restart of three nodes, ${CLIENTS} writers`;
+  goals.push(summarize(`${name}: total pause`, pauses, { unit: "ms", required: 1_000, bound: "most" }));
+  goals.push(summarize(`${name}: failed calls in all trials`, [sum(failures)], { unit: "", required: 0, bound: "most" }));
 }
 
 const sum = (values: readonly number[]): number => values.reduce((one, other) => one + other, 0);
@@ -131,7 +129,7 @@ export async function joiningNodes({ directoryPrefix, quick, goals }: Setting): 
     times.push(performance.now() - begunAt);
     await cluster.close();
   }
-  const name = `two nodes join one with ${keys.toLocaleString("en")} keys of 256 bytes: until all vote`;
+  const name = `two nodes join one with ${keys.toLocaleString("en")} keys of 256 bytes: time until all are voters`;
   goals.push(summarize(name, times, { unit: "ms", required: 5_000, bound: "most" }));
 }
 
@@ -172,9 +170,11 @@ export async function besideSnapshot({ directoryPrefix, quick, print, goals }: S
   while (Number.isNaN(tookMs)) beside.push(await write());
   await arriving;
   await cluster.close();
-  const name = `a follower gets a snapshot of ${megabytes.toLocaleString("en")} MB`;
+  const name = `a follower receives a ${megabytes.toLocaleString("en")} MB snapshot`;
   const ratios = beside.map((perSecond) => perSecond / median(without));
-  print(`\nWrites while ${name}, of those before, round by round: ${ratios.map((ratio) => ratio.toFixed(2)).join(" ")}`);
-  goals.push(summarize(`${name}: writes meanwhile, of those without`, ratios, { unit: "x", required: 0.7, bound: "least" }));
-  goals.push(summarize(`${name}: until it votes`, [tookMs], { unit: "ms", required: 60_000, bound: "most" }));
+  print(
+    `\nWrite throughput while ${name}, relative to baseline, per round: ${ratios.map((ratio) => ratio.toFixed(2)).join(" ")}`,
+  );
+  goals.push(summarize(`${name}: write throughput vs. baseline`, ratios, { unit: "x", required: 0.7, bound: "least" }));
+  goals.push(summarize(`${name}: time until it is a voter`, [tookMs], { unit: "ms", required: 60_000, bound: "most" }));
 }

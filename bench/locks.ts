@@ -48,11 +48,11 @@ async function ownLocks({ quick, print, goals, directoryPrefix }: Setting, leade
         theirs.push(rateOf(await runLoad(load, async (at) => (await etcd.lock(`own-${at}`).acquire()).release())));
     }
     print(`  ${CALLERS} callers with a lock each, acquire and release: ${round(median(ours.slice(2)))} per second`);
-    if (etcd === undefined) return print("  there is no etcd on this machine to compare with");
+    if (etcd === undefined) return print("  etcd is not installed; skipping the comparison");
     const name = `etcd3 on etcd ${(await etcd.maintenance.status()).version}`;
     print(`  the same through ${name}: ${round(median(theirs.slice(2)))} per second`);
     const ratios = ours.map((rate, at) => rate / theirs[at]!).slice(2);
-    goals.push(summarize(`locks of ${CALLERS} callers, against ${name}`, ratios, { unit: "x", required: 3, bound: "least" }));
+    goals.push(summarize(`locks with ${CALLERS} callers vs. ${name}`, ratios, { unit: "x", required: 3, bound: "least" }));
   } finally {
     for (const end of ends.toReversed()) await end();
   }
@@ -68,7 +68,7 @@ async function startEtcd(directoryPrefix: string, ends: (() => unknown)[]): Prom
     const { leader, header } = await client.maintenance.status();
     if (leader === header.member_id) return client;
   }
-  throw new Error("no member of etcd leads");
+  throw new Error("etcd has no leader");
 }
 
 /** Handover latency runs from the release() call in one process until lock() resolves in the other. */
@@ -84,7 +84,7 @@ async function handovers({ quick, print, goals }: Setting, name: string, pair: r
     if (turn > 0) rounds.push({ handoverMs, writeMs: median(each.map((list) => median(list.map(({ writeMs }) => writeMs)))) });
   }
   const [handover, write] = (["handoverMs", "writeMs"] as const).map((what) => round(median(rounds.map((one) => one[what]))));
-  print(`  handover between ${name}: ${handover} ms; a put of the same processes: ${write} ms`);
+  print(`  handoff between ${name}: ${handover} ms; put from the same processes: ${write} ms`);
   const ratios = rounds.map(({ handoverMs, writeMs }) => handoverMs / writeMs);
-  goals.push(summarize(`handover of a lock between ${name}, against a write`, ratios, { unit: "x", required: 2, bound: "most" }));
+  goals.push(summarize(`lock handoff between ${name} vs. a write`, ratios, { unit: "x", required: 2, bound: "most" }));
 }

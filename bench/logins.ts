@@ -33,24 +33,24 @@ interface Storm {
 export async function measureLogins({ directoryPrefix, quick, print, goals }: Setting): Promise<void> {
   const size: Size = quick ? { logins: 100, cost: 6, calmMs: 1_000 } : { logins: 1_000, cost: 10, calmMs: 5_000 };
   const etcd = process.env["NEWEST_ETCD"];
-  print(`\n${round(size.logins)} first logins at once, bcrypt cost ${size.cost}, simple tokens, one durable server`);
+  print(`\n${round(size.logins)} concurrent first logins, bcrypt cost ${size.cost}, simple tokens, one durable server`);
   const ours = await storms("ours", directoryPrefix, size);
   const theirs = etcd === undefined ? undefined : await storms(etcd, directoryPrefix, size);
-  if (theirs === undefined) print("  NEWEST_ETCD names no etcd, so there is nothing to compare with");
-  for (const [at, whose] of ["as many users", "one user"].entries()) {
+  if (theirs === undefined) print("  NEWEST_ETCD is not set; skipping the comparison");
+  for (const [at, whose] of ["distinct users", "one user"].entries()) {
     const [own, other] = [ours[at]!, theirs?.[at]];
     for (const [product, storm] of [["d-engine", own] as const, ["etcd", other] as const]) {
       if (storm === undefined) continue;
-      const writes = `p99 of others' writes ${round(storm.p99Ms)} ms, before ${round(storm.calmP99Ms)} ms`;
+      const writes = `concurrent write p99 ${round(storm.p99Ms)} ms, baseline ${round(storm.calmP99Ms)} ms`;
       print(`  ${whose}, ${product}: ${round(storm.seconds)} s, ${storm.failures} failed, ${writes}`);
     }
-    if (own.failures > 0) throw new Error("logins have failed, so their time means nothing");
+    if (own.failures > 0) throw new Error("some logins failed, so the measurement is invalid");
     const add = (name: string, ratio: number, required: number): void =>
       void goals.push(summarize(`first logins of ${whose}: ${name}`, [ratio], { unit: "x", required, bound: "most" }));
-    add("p99 of others' writes, of that before", own.p99Ms / own.calmP99Ms, 1.3);
+    add("concurrent write p99 vs. baseline", own.p99Ms / own.calmP99Ms, 1.3);
     if (other === undefined) continue;
-    add("p99 of others' writes, of etcd's", own.p99Ms / other.p99Ms, 1.3);
-    add("time, of etcd's", own.seconds / other.seconds, 1);
+    add("concurrent write p99 vs. etcd", own.p99Ms / other.p99Ms, 1.3);
+    add("duration vs. etcd", own.seconds / other.seconds, 1);
   }
 }
 

@@ -38,7 +38,7 @@ async function measureSlices(nodes: 1 | 3, mode: Mode): Promise<Slices> {
     for (let slice = 0; slice < SLICES; slice += 1) {
       for (const { name, cluster } of slice % 2 === 0 ? sides : sides.toReversed()) {
         const measured = await measure(cluster.nodes, SLICE);
-        if (measured.failures > 0) throw new Error(`${measured.failures} writes of ${name} have failed`);
+        if (measured.failures > 0) throw new Error(`${measured.failures} writes failed on ${name}`);
         slices.get(name)!.push(measured);
       }
     }
@@ -59,9 +59,9 @@ const [durable, relaxed, three] = [
 ];
 process.stdout.write(
   JSON.stringify([
-    row("one embedded write at a time, one node, p50 us", 0.65, durable, "p50Us"),
+    row("sequential embedded writes, one node, p50 us", 0.65, durable, "p50Us"),
     row("the same with `unsafeNoFsync`", 0.6, relaxed, "p50Us"),
-    row("one embedded write at a time, three nodes, p50 us", 0.8, three, "p50Us"),
-    row("the same, processor us of all three", 0.65, three, "cpuPerOperationUs"),
+    row("sequential embedded writes, three nodes, p50 us", 0.8, three, "p50Us"),
+    row("the same, CPU us of all three nodes", 0.65, three, "cpuPerOperationUs"),
   ]),
 );

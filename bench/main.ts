@@ -98,7 +98,7 @@ const directory = mkdtempSync(path.join(flags.directory ?? os.tmpdir(), "d-engin
 const directoryPrefix = path.join(directory, "cluster-");
 
 const sync = measureSync(directory);
-const machine = `Node ${process.version}, ${os.cpus().length} cores (${os.cpus()[0]?.model.trim() ?? "?"}), a sync of 4 KiB takes ${sync.p50Ms.toFixed(2)} ms (p99 ${sync.p99Ms.toFixed(2)})`;
+const machine = `Node ${process.version}, ${os.cpus().length} cores (${os.cpus()[0]?.model.trim() ?? "?"}), 4 KiB sync latency ${sync.p50Ms.toFixed(2)} ms (p99 ${sync.p99Ms.toFixed(2)})`;
 
 const goals: Goal[] = [];
 const setting: Setting = { directoryPrefix, quick, print, goals };
@@ -108,7 +108,7 @@ const toRow = (name: string, result: Measured): Row => ({ name, ...result });
 
 function show(title: string, rows: readonly Row[]): void {
   tables.push({ title, rows });
-  print(`\n${title}\n${machine}; keys of 8 bytes, values of 256`);
+  print(`\n${title}\n${machine}; 8-byte keys, 256-byte values`);
   print(rowsTable(rows));
 }
 
@@ -179,21 +179,19 @@ async function besideFloor(): Promise<void> {
     if (load.clients === 1) {
       goals.push(
         summarize(
-          "write, 1 client: p50 over the floor's",
+          "write, 1 client: p50 vs. floor",
           ratios(engine, below, (row) => row.p50Us),
           { unit: "x", required: 1.3, bound: "most" },
         ),
       );
     } else {
       const required = load.clients === 100 ? 0.7 : 0.6;
-      goals.push(
-        summarize(`${load.name}: of the floor's throughput`, ratios(engine, below), { unit: "x", required, bound: "least" }),
-      );
+      goals.push(summarize(`${load.name}: throughput vs. floor`, ratios(engine, below), { unit: "x", required, bound: "least" }));
     }
     if (load.clients === 1000) {
       goals.push(
         summarize(
-          "write, 1,000 clients: CPU, all processes (floor's beside it)",
+          "write, 1,000 clients: CPU time, all processes (see table for floor)",
           engine.map((row) => row.cpuPerOperationUs),
           { unit: "us", required: 11, bound: "most" },
         ),
@@ -205,7 +203,7 @@ async function besideFloor(): Promise<void> {
       const { engine, floor: below } = await pairs(cluster, floor, load);
       rows.push(middle(below), middle(engine));
       goals.push(
-        summarize(`${load.name}: of the read floor's throughput`, ratios(engine, below), {
+        summarize(`${load.name}: throughput vs. read floor`, ratios(engine, below), {
           unit: "x",
           required: 0.6,
           bound: "least",
@@ -217,14 +215,14 @@ async function besideFloor(): Promise<void> {
         hop.push(perSecond / (result.operations / result.seconds));
         if (hop.length === 1)
           rows.push({
-            name: "the same floor, callers in a thread of their own",
+            name: "the same floor, callers on a separate thread",
             perSecond: result.operations / result.seconds,
             cpuPerOperationUs: Number.NaN,
             ...result,
           });
       }
       goals.push(
-        summarize("the same, over a floor whose callers have a thread of their own", hop, {
+        summarize("the same, vs. floor with callers on a separate thread", hop, {
           unit: "x",
           required: 0.6,
           bound: "least",
@@ -254,7 +252,7 @@ async function besideFloor(): Promise<void> {
   }
   const hop = await measureHop({ clients: 100, seconds: SECONDS, keys: KEYS });
   rows.push({
-    name: "a thread asked for values, 100 clients: floor",
+    name: "cross-thread read, 100 clients: floor",
     perSecond: hop.operations / hop.seconds,
     cpuPerOperationUs: hop.cpuUs / hop.operations,
     ...hop,
@@ -262,7 +260,7 @@ async function besideFloor(): Promise<void> {
   await cluster.close();
   await Promise.all(floor.nodes.map((member) => member.kill()));
   rmSync(floorDirectory, { recursive: true, force: true });
-  show(`Three nodes, durable, beside the floor (medians of ${PAIRS} rounds)`, rows);
+  show(`Three nodes, durable, compared with the floor (medians of ${PAIRS} rounds)`, rows);
 }
 
 interface Pair {
@@ -293,7 +291,7 @@ async function besidePuts(title: string, loads: readonly Pair[]): Promise<void> 
 
 const txns: readonly Pair[] = [
   {
-    goal: "transactions (compare one key, put one key), 100 clients, of plain puts",
+    goal: "transactions (compare one key, put one key), 100 clients, vs. plain puts",
     required: 0.7,
     clients: 100,
     keys: KEYS,
@@ -304,7 +302,7 @@ const txns: readonly Pair[] = [
 
 const watched: readonly Pair[] = [
   {
-    goal: "writes with 10,000 watchers on other keys, of none",
+    goal: "writes with 10,000 watchers on other keys vs. no watchers",
     required: 0.9,
     clients: 100,
     keys: KEYS,
@@ -312,7 +310,7 @@ const watched: readonly Pair[] = [
     without: "write, 100 clients",
   },
   {
-    goal: "one writer, 1,000 watchers of its key, of that writer's rate with none",
+    goal: "one writer with 1,000 watchers on its key vs. no watchers",
     required: 0.8,
     clients: 1,
     keys: 1,
@@ -338,7 +336,7 @@ async function besideMemory(): Promise<void> {
   await memory.close();
   show(`Three nodes, durable, record stores (medians of ${PAIRS} rounds)`, [middle(inMemory), middle(onDisk)]);
   const goal = { unit: "x", required: 0.8, bound: "least" } as const;
-  goals.push(summarize("durable writes, 100 clients, default store of memory store", ratios(onDisk, inMemory), goal));
+  goals.push(summarize("durable writes, 100 clients, default store vs. in-memory store", ratios(onDisk, inMemory), goal));
 }
 
 /**
@@ -355,7 +353,7 @@ async function backups(): Promise<void> {
   await write();
   const plain = [await write()];
   for (let round = 0; round < PAIRS; round += 1) {
-    const beside = toRow("write, 100 clients, beside backups", await measure(cluster.nodes, { ...load, backups: true }));
+    const beside = toRow("write, 100 clients, during backups", await measure(cluster.nodes, { ...load, backups: true }));
     const before = plain.at(-1) as Row;
     const after = await write();
     backedUp.push(beside);
@@ -365,9 +363,7 @@ async function backups(): Promise<void> {
   await cluster.close();
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
   show(`${name}, backups (medians of ${PAIRS} rounds)`, [middle(plain), middle(backedUp)]);
-  goals.push(
-    summarize(`${name}: p99 of writes beside a backup, of that without`, slowdowns, { unit: "x", required: 2, bound: "most" }),
-  );
+  goals.push(summarize(`${name}: write p99 during a backup vs. baseline`, slowdowns, { unit: "x", required: 2, bound: "most" }));
 }
 
 /** Returns the memory usage of a member process, in MB. */
@@ -393,8 +389,8 @@ async function manyKeys(): Promise<void> {
   }
   await cluster.close();
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
-  print(`\n${name}: ${round(loaded.residentMb)} MB resident once written, ${round(median(sizes))} MB opened again`);
-  goals.push(summarize(`${name}: resident memory, opened again`, sizes, { unit: "MB", required: 600, bound: "most" }));
+  print(`\n${name}: ${round(loaded.residentMb)} MB resident after loading, ${round(median(sizes))} MB after reopening`);
+  goals.push(summarize(`${name}: resident memory after reopening`, sizes, { unit: "MB", required: 600, bound: "most" }));
   goals.push(
     summarize(`${name}: from open to the first linearizable read`, openings, { unit: "ms", required: 5_000, bound: "most" }),
   );
@@ -411,20 +407,20 @@ async function steadyWrites(): Promise<void> {
   const before = await memoryOf(member);
   await member.ask<Stalls>({ kind: "stalls" });
   const load = { operation: "put", clients: 1, keys, seconds: quick ? 5 : 60, perSecond: 50_000 } as const;
-  const result = toRow("write, 50,000/s asked for", await measure(cluster.nodes, load));
+  const result = toRow("write, target 50,000/s", await measure(cluster.nodes, load));
   const { longestMs, longestOfProcessorMs, waitsMs } = await member.ask<Stalls>({ kind: "stalls" });
   const after = await memoryOf(member);
   await cluster.close();
   const name = `${keys.toLocaleString("en")} keys of 256 bytes, one node`;
-  show(`${name}, written over for ${load.seconds} s`, [result]);
+  show(`${name}, overwritten for ${load.seconds} s`, [result]);
   print(
-    `  the node's thread waited ${round(waitsMs)} ms for a processor in all; its longest turn took ${round(longestOfProcessorMs)} ms of one`,
+    `  node thread: ${round(waitsMs)} ms total run-queue wait; longest iteration used ${round(longestOfProcessorMs)} ms of CPU time`,
   );
   print(
-    `  resident ${round(before.residentMb)} MB before, ${round(after.residentMb)} after; data and history, logically ${round(before.dataMb)} and ${round(after.dataMb)}`,
+    `  resident ${round(before.residentMb)} MB before, ${round(after.residentMb)} after; logical size of data and history ${round(before.dataMb)} before, ${round(after.dataMb)} after`,
   );
   goals.push(
-    summarize(`${name}, 50,000 writes/s: longest stall of the node's thread, less waits for a processor`, [longestMs], {
+    summarize(`${name}, 50,000 writes/s: longest node thread stall, excluding run-queue wait`, [longestMs], {
       unit: "ms",
       required: 20,
       bound: "most",
@@ -452,12 +448,12 @@ async function bigDeletion(): Promise<void> {
   if (deleted !== keys) throw new Error(`${deleted} of ${keys} keys were deleted`);
   const name = `deleteRange of ${keys.toLocaleString("en")} keys, three nodes`;
   print(
-    `\n${name}: ${round(ms)} ms; longest turns of the nodes' threads, less waits for a processor: ${stalls.map(({ longestMs }) => round(longestMs)).join(", ")} ms; of a processor ${stalls.map(({ longestOfProcessorMs }) => round(longestOfProcessorMs)).join(", ")}`,
+    `\n${name}: ${round(ms)} ms; longest node thread stalls, excluding run-queue wait: ${stalls.map(({ longestMs }) => round(longestMs)).join(", ")} ms; CPU time ${stalls.map(({ longestOfProcessorMs }) => round(longestOfProcessorMs)).join(", ")}`,
   );
   goals.push(summarize(`${name}: elections`, [now.term - term], { unit: "", required: 0, bound: "most" }));
   const p99Ms = Math.max(...results.map(({ p99Us }) => p99Us / 1000));
   goals.push(
-    summarize(`${name}: p99 of eventual reads, of the slowest member`, [p99Ms], { unit: "ms", required: 50, bound: "most" }),
+    summarize(`${name}: p99 of eventual reads on the slowest member`, [p99Ms], { unit: "ms", required: 50, bound: "most" }),
   );
 }
 
@@ -473,7 +469,7 @@ const sections: Readonly<Record<string, () => Promise<void>>> = {
     ),
   slow: () => absolute("Three nodes, durable, 2 ms added to each sync", { nodes: 3, mode: "slow" }, writes),
   txn: () => besidePuts("Three nodes, durable, transactions", txns),
-  watch: () => besidePuts("Three nodes, durable, watched", watched),
+  watch: () => besidePuts("Three nodes, durable, with watchers", watched),
   locks: () => measureLocks(setting),
   store: besideMemory,
   keys: manyKeys,
@@ -498,12 +494,12 @@ async function main(): Promise<number> {
   const names = flags.only?.split(",") ?? Object.keys(parts);
   const unknown = names.filter((name) => parts[name] === undefined);
   if (unknown.length > 0) {
-    process.stderr.write(`no such part: ${unknown.join(", ")}; there are ${Object.keys(parts).join(", ")}\n`);
+    process.stderr.write(`unknown benchmark: ${unknown.join(", ")}; available: ${Object.keys(parts).join(", ")}\n`);
     return 2;
   }
   try {
     print(machine);
-    if (quick) print("--quick: too short to judge by");
+    if (quick) print("--quick: runs are too short for reliable results");
     for (const name of names) await parts[name]?.();
   } finally {
     rmSync(directory, { recursive: true, force: true });

@@ -98,7 +98,7 @@ async function answer(request: Request): Promise<unknown> {
         }
       }
     case "port":
-      throw new RangeError("only a follower of the floor has a port to tell");
+      throw new RangeError("only a floor follower has a port");
     case "close":
       return engine.close();
   }

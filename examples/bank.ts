@@ -43,8 +43,8 @@ const receipts = await Promise.all([
   order(one, { kind: "transfer", from: "nobody", to: "bob", amount: 10 }),
 ]);
 const refused = receipts.filter(({ done }) => !done).length;
-console.log(receipts.length - refused === 5 && refused === 1 ? "five transfers, one refused" : "the bank is broken");
+console.log(receipts.length - refused === 5 && refused === 1 ? "five transfers, one rejected" : "the bank is broken");
 // Transfers must not change the sum. So every run prints 150 here, as the first one does.
-console.log("in all", (await balance(other, "")) - before + 150);
+console.log("total", (await balance(other, "")) - before + 150);
 
 await Promise.all(others.map((node) => node.close()));

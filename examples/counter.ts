@@ -17,6 +17,6 @@ async function raise(key: string): Promise<number> {
 
 const before = Number((await engine.get("visits"))?.text() ?? 0);
 await Promise.all(Array.from({ length: 20 }, () => raise("visits")));
-console.log("raised by", Number((await engine.get("visits"))?.text()) - before);
+console.log("incremented by", Number((await engine.get("visits"))?.text()) - before);
 
 await engine.close();

@@ -61,7 +61,7 @@ const checks = {
 export async function check(names) {
   for (const name of names) {
     if (!Object.keys(checks).some((each) => each.includes(name)))
-      process.stdout.write(`there is no check ${name}; there are ${Object.keys(checks).join(", ")}\n`);
+      process.stdout.write(`unknown check ${name}; available: ${Object.keys(checks).join(", ")}\n`);
   }
   let passed = 0;
   let failed = 0;

@@ -48,7 +48,7 @@ function fieldRow(field) {
 
 function methodRow(method) {
   if (method.requestStream && !method.responseStream)
-    throw new Error(`${method.name}: only the requests are a stream, which is not served`);
+    throw new Error(`${method.name}: client-streaming methods are not supported`);
   const kind = method.requestStream ? "bidi" : method.responseStream ? "serverStream" : "unary";
   return `${method.name}: [${[kind, nameOf(method.resolvedRequestType), nameOf(method.resolvedResponseType)].map(quoted).join(", ")}]`;
 }
@@ -88,6 +88,6 @@ ${table("The services by their full names. A method has its kind, its request an
 
 if (!process.argv.includes("--check")) writeFileSync(target, text);
 else if (readFileSync(target, "utf8") !== text) {
-  process.stderr.write(`${path.relative(root, target)} differs from the .proto files: run \`node scripts/schema.mjs\`\n`);
+  process.stderr.write(`${path.relative(root, target)} is out of date with the .proto files: run \`node scripts/schema.mjs\`\n`);
   process.exitCode = 1;
 }

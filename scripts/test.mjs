@@ -190,7 +190,7 @@ function parse(args) {
     const options = { help: flag, name: text, verbose: flag, seconds: text, "no-install": flag };
     const { values, positionals } = parseArgs({ args, options, allowPositionals: true });
     const seconds = Number(values.seconds ?? Number.POSITIVE_INFINITY);
-    if (Number.isNaN(seconds)) throw new Error(`--seconds needs a number, not "${values.seconds}"`);
+    if (Number.isNaN(seconds)) throw new Error(`--seconds must be a number, got "${values.seconds}"`);
     return { ...values, words: positionals, deadlineMs: performance.now() + seconds * 1000 };
   } catch (error) {
     process.stderr.write(`${error.message.split(". ")[0]}\n\n${USAGE}`);

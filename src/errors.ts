@@ -145,21 +145,25 @@ export function fromWire(wire: WireError): EngineError {
 export function asEngineError(error: unknown): EngineError {
   return EngineError.is(error)
     ? error
-    : new EngineError("INTERNAL", `stopped by a bug: ${String(error)}`, { invariant: String(error) }, { cause: error });
+    : new EngineError("INTERNAL", `internal error: ${String(error)}`, { invariant: String(error) }, { cause: error });
 }
 
 /** Creates the error for a write that was rejected, without effect, for lack of space. */
 export function noSpace(of: "quota" | "disk" | "keys", used: number, max: number): EngineError<"NO_SPACE"> {
-  const what = of === "keys" ? "keys, of at most" : "bytes of data and history, of at most";
+  const what = of === "keys" ? "keys" : "bytes of data and history";
   const message =
     of === "disk"
-      ? `the disk of this node, or of too many members, has no room for more than the ${used} bytes of its files`
-      : `there are ${used} ${what} ${max}`;
-  return new EngineError("NO_SPACE", `${message}: deletions, compaction and leases go on, what makes the data grow is refused`, {
-    of,
-    used,
-    max,
-  });
+      ? `disk full on this node or on too many members (data files use ${used} bytes)`
+      : `quota exceeded (${used} ${what}, limit ${max})`;
+  return new EngineError(
+    "NO_SPACE",
+    `${message}: writes that grow the data are rejected; deletions, compaction and lease operations still work`,
+    {
+      of,
+      used,
+      max,
+    },
+  );
 }
 
 export function invalidArgument(argument: string, reason: string): EngineError<"INVALID_ARGUMENT"> {

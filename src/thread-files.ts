@@ -76,9 +76,7 @@ export function checkThreadFile(file: URL, option: "workerUrl" | "thread" | "pas
   if (hasThreadFile(file)) return;
   throw invalidArgument(
     option,
-    `${fileURLToPath(file)} is missing, the file that a thread of the engine runs. This looks like a bundle that has taken in d-engine without ` +
-      `its threads. Either keep d-engine out of the bundle (Next.js: serverExternalPackages: ["d-engine"]; others: external: ["d-engine"]), or copy ` +
-      `node_modules/d-engine/dist/*worker.mjs to where the bundle is. docs/production.md shows both for each bundler`,
+    `worker file ${fileURLToPath(file)} not found; d-engine appears to be bundled without its worker files. Either exclude d-engine from the bundle (Next.js: serverExternalPackages: ["d-engine"]; others: external: ["d-engine"]), or copy node_modules/d-engine/dist/*worker.mjs next to the bundle. See docs/production.md for each bundler`,
   );
 }
 
@@ -90,7 +88,6 @@ export function checkThreadVersion(version: string): void {
   if (version === VERSION) return;
   throw invalidArgument(
     "workerUrl",
-    `the file of the engine's thread is that of d-engine ${VERSION}, and the application has d-engine ${version}: copy ` +
-      `node_modules/d-engine/dist/*worker.mjs anew with each build`,
+    `worker file is from d-engine ${VERSION}, but the application uses d-engine ${version}; copy node_modules/d-engine/dist/*worker.mjs again on every build`,
   );
 }

@@ -67,7 +67,7 @@ export function stolenShare(): () => number {
 }
 
 export const TABLE_HEAD =
-  "| | etcd | before | this | judged: before | judged: this (range) | goal | stolen |\n| --- | --- | --- | --- | --- | --- | --- | --- |";
+  "| | etcd | before | this | score: before | score: this (range) | goal | CPU steal |\n| --- | --- | --- | --- | --- | --- | --- | --- |";
 
 /** Formats a Markdown table row. A ratio is the median of the per-round ratios. */
 export function rowOf({ name, against, most, least }: Heading, rounds: Rounds, stolen: number): string {

@@ -72,8 +72,8 @@ export class ControlDisk extends Disk {
 
   /** Throws if the simulated power loss did not behave like a real one. */
   check(): void {
-    if (this.#read("synced") !== "text") throw new Error("the cut has taken a file that was synced");
-    if (this.#read("not-synced") !== "") throw new Error("the cut has left a file that was not synced");
+    if (this.#read("synced") !== "text") throw new Error("the simulated power loss discarded a synced file");
+    if (this.#read("not-synced") !== "") throw new Error("the simulated power loss preserved an unsynced file");
   }
 
   /** Returns the contents of a file, or "" if it does not exist. */

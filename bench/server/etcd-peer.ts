@@ -36,7 +36,7 @@ export function findEtcd(directory: string): Side | undefined {
   if (named !== undefined) return { name: "etcd", program: named };
   const built = path.join(directory, "etcd-peer");
   if (canRun("go", "version")) {
-    process.stderr.write("building etcd with Go; the first time, that takes some minutes\n");
+    process.stderr.write("building etcd with Go; the first build takes several minutes\n");
     const cwd = repoPath("test/interop/peers/etcd");
     spawnSync("go", ["build", "-o", built, "."], { cwd, stdio: ["ignore", "ignore", "inherit"] });
   }
@@ -110,7 +110,7 @@ export class Peer {
         }
       }
     }
-    throw new Error(`no member of ${this.side.name} leads`);
+    throw new Error(`the ${this.side.name} cluster has no leader`);
   }
 
   /** Calls `run` with a connection to the leader. */

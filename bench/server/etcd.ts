@@ -62,8 +62,8 @@ async function compare(directory: string, etcd: Side): Promise<void> {
   const syncMs = median(Array.from({ length: 21 }, () => syncTimeMs(directory) ?? Number.NaN));
   const cores = `${os.availableParallelism()} cores (${os.cpus()[0]?.model.trim() ?? "?"})`;
   print(comparison.sides.map((side) => `${side.name} ${versionOf(side)}`).join(", "));
-  print(`Node.js ${process.version}, ${cores}, a sync takes ${syncMs.toFixed(2)} ms${quick ? ", short rounds" : ""}`);
-  if (!versionOf(etcd).startsWith("3.7.")) print("The goals are set against etcd 3.7. Another version stands in for it here.");
+  print(`Node.js ${process.version}, ${cores}, fsync latency ${syncMs.toFixed(2)} ms${quick ? ", short rounds" : ""}`);
+  if (!versionOf(etcd).startsWith("3.7.")) print("The goals are relative to etcd 3.7, but this run uses a different version.");
   print(`\n${TABLE_HEAD}`);
   await warmCache(comparison);
   await measureLoads(comparison, 1);
@@ -73,11 +73,11 @@ async function compare(directory: string, etcd: Side): Promise<void> {
 }
 
 const unknown = wanted.find((row) => !ROWS.includes(row));
-if (unknown !== undefined) throw new Error(`--only: there is no row ${unknown}, only ${ROWS.join(", ")}`);
+if (unknown !== undefined) throw new Error(`--only: unknown row ${unknown}; valid rows are ${ROWS.join(", ")}`);
 const directory = mkdtempSync(path.join(os.tmpdir(), "d-engine-etcd-"));
 try {
   const etcd = process.platform === "linux" && canRun("h2load") ? findEtcd(directory) : undefined;
-  if (etcd === undefined) print("skipped: this needs Linux, h2load (Debian's nghttp2-client), and Go or etcd (etcd-server)");
+  if (etcd === undefined) print("skipped: requires Linux, h2load (Debian's nghttp2-client), and Go or etcd (etcd-server)");
   else await compare(directory, etcd);
 } finally {
   rmSync(directory, { recursive: true, force: true });

@@ -25,7 +25,7 @@ function fill(peer: Peer, load: { readonly keys: number; readonly value: Uint8Ar
 /** Returns the CPU time up to the first linearizable read. Throws if the result is wrong. */
 async function firstAnswerMs(peer: Peer, key: string, version: number): Promise<number> {
   const found = await peer.withClient(async (client) => keyVersionOf(await client.unary(RANGE, getRequest(key, false))));
-  if (found !== version) throw new Error(`${peer.side.name} has version ${found} of ${key}`);
+  if (found !== version) throw new Error(`${peer.side.name} returned unexpected version ${found} of ${key}`);
   return peer.cpuMs();
 }
 
@@ -42,7 +42,7 @@ export async function measureFootprint({ sides, directory, quick, wants, report 
   const count = quick ? 3 : 7;
   if (wants("start")) {
     const rounds = await onNew(count + 2, (peer) => firstAnswerMs(peer, keyOf(0), 0));
-    report({ name: "processor ms from the start on an empty directory to the first answer", most: 300 }, rounds);
+    report({ name: "CPU ms from startup on an empty directory to the first response", most: 300 }, rounds);
   }
   if (wants("restart")) {
     const kept = (side: Side): string => path.join(directory, `kept-${side.name}`);
@@ -61,10 +61,7 @@ export async function measureFootprint({ sides, directory, quick, wants, report 
     return peer.residentMb();
   };
   if (wants("new"))
-    report(
-      { name: "resident MB of a new server that has answered 1,000 puts", most: 60 },
-      await onNew(count, resident(1_000, 1)),
-    );
+    report({ name: "resident MB of a new server after 1,000 puts", most: 60 }, await onNew(count, resident(1_000, 1)));
   if (wants("memory")) {
     const rounds = await onNew(quick ? 1 : 3, resident(1_000_000, 200));
     report({ name: "resident MB, 1,000,000 keys of 256 bytes", against: "etcd", most: 1 }, rounds);
@@ -81,7 +78,7 @@ export async function measureFootprint({ sides, directory, quick, wants, report 
       (again[peer.side.name] ??= []).push(await act(peer));
       return first;
     });
-    report({ name: "processor ms of a new server for Kubernetes' store, 6,000 objects", against: "etcd", most: 0.8 }, rounds);
-    report({ name: "the same a second time on that server", against: "etcd" }, again);
+    report({ name: "CPU ms of a new server for the Kubernetes workload, 6,000 objects", against: "etcd", most: 0.8 }, rounds);
+    report({ name: "the same, second run on that server", against: "etcd" }, again);
   }
 }

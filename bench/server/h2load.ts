@@ -82,9 +82,9 @@ export async function runH2load(directory: string, load: Load): Promise<LoadAnsw
     if (status === "200") durations.push(Number(duration));
     // Calls still in flight at the end have no status.
     else if (status === "0") unanswered += 1;
-    else if (status !== undefined) throw new Error(`h2load met HTTP status ${status}`);
+    else if (status !== undefined) throw new Error(`h2load received HTTP status ${status}`);
   }
-  if (unanswered > load.connections * load.streams) throw new Error(`h2load: ${unanswered} calls were not answered`);
+  if (unanswered > load.connections * load.streams) throw new Error(`h2load: ${unanswered} calls got no response`);
   const sorted = Float64Array.from(durations).sort();
   const at = (share: number): number => sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? Number.NaN;
   return { perSecond, calls, p50Us: at(0.5), p99Us: at(0.99), p999Us: at(0.999) };

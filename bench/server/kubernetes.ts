@@ -27,7 +27,7 @@ export async function actAsKubernetes(client: RpcClient, objects: number): Promi
   const watching = async (): Promise<void> => {
     let events = 0;
     for await (const count of watch) if ((events += count) === 3 * objects) return;
-    throw new Error(`the watch has ended after ${events} events`);
+    throw new Error(`the watch ended after only ${events} events`);
   };
   const forAll = async (act: (key: Uint8Array) => Promise<void>): Promise<void> => {
     let next = 0;
@@ -39,7 +39,7 @@ export async function actAsKubernetes(client: RpcClient, objects: number): Promi
   const changing = async (): Promise<void> => {
     await forAll((key) => change(client, { key, revision: 0, value: OBJECT }));
     const { listed } = await list(client, PAGE_OBJECTS);
-    if (listed !== objects) throw new Error(`the list has ${listed} objects`);
+    if (listed !== objects) throw new Error(`the list returned an unexpected number of objects: ${listed}`);
     await forAll(async (key) => change(client, { key, revision: await revisionOf(client, key), value: OBJECT }));
     await forAll(async (key) => change(client, { key, revision: await revisionOf(client, key), value: undefined }));
   };
@@ -62,7 +62,7 @@ async function change(
     failure: revision === 0 ? [] : [{ request_range: { key } }],
   });
   if (!decodeProto("etcdserverpb.TxnResponse", await client.unary(TXN, request)).succeeded)
-    throw new Error("a change has failed");
+    throw new Error("a transaction failed its mod revision comparison");
 }
 
 /** Lists all objects in pages, all at the revision of the first page. A limit of 0 means no limit. */

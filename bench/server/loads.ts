@@ -48,7 +48,7 @@ async function measureRows(
     (await load(directory, peer, { ...calls, onlyRate: true }, seconds)).perSecond;
   const paced = (peer: Peer): Promise<number> => pacedPutUs(peer, 2 * seconds);
 
-  if (members === 1 && wants("paced")) await row({ name: "processor us of a put at 100 per second, on a new server" }, paced);
+  if (members === 1 && wants("paced")) await row({ name: "CPU us per put at 100 per second, on a new server" }, paced);
   await inTurns(peers, 1, async (peer) => {
     await load(directory, peer, PUTS, 2 * seconds * members);
     return (await load(directory, peer, LONE_PUTS, 3 * seconds)).calls;
@@ -57,7 +57,7 @@ async function measureRows(
     const p50 = async (peer: Peer): Promise<number> => (await load(directory, peer, LONE_PUTS, seconds * 0.6)).p50Us;
     await row({ name: `one put at a time, ${of}, p50 us`, most: members === 1 ? 0.85 : 0.75 }, p50, 2 * count + 1);
   }
-  if (members === 1 && wants("paced")) await row({ name: "processor us of a put at 100 per second, warm", most: 0.8 }, paced);
+  if (members === 1 && wants("paced")) await row({ name: "CPU us per put at 100 per second, warm", most: 0.8 }, paced);
   if (wants(members === 3 ? "puts" : "more"))
     await row({ name: `puts per second, ${of}, 10 by 100`, least: members === 3 ? 5 : 3 }, rate(PUTS));
   if (wants(members === 1 ? "gets" : "more")) {
@@ -71,7 +71,7 @@ async function measureRows(
   await row({ name: `serializable gets per second, ${of}, 10 by 100` }, rate({ ...GETS, message: getRequest(KEY, true) }));
   const offeredPerSecond = Math.min(...Object.values(await inTurns(peers, 1, rate(PUTS))).map((rates) => median(rates))) / 2;
   await row(
-    { name: `puts at half of the slowest server's rate, ${of}, p99 us` },
+    { name: `puts at half of the slowest server's throughput, ${of}, p99 us` },
     async (peer) => (await load(directory, peer, { ...PUTS, offeredPerSecond }, seconds)).p99Us,
   );
 }
@@ -88,7 +88,7 @@ async function load(directory: string, peer: Peer, calls: Calls, seconds: number
   const answer = await runH2load(directory, { ...calls, port: await peer.leaderPort(), seconds });
   const written = (await version(peer)) - before;
   if (calls.method === PUT.path ? written < answer.calls : before === 0)
-    throw new Error(`${peer.side.name}: ${answer.calls} calls, ${written} puts done`);
+    throw new Error(`${peer.side.name}: ${answer.calls} calls, ${written} puts applied`);
   return answer;
 }
 

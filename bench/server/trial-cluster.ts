@@ -113,7 +113,7 @@ export class TrialCluster {
   /** Waits until all members except `paused` agree on a leader other than `paused`. */
   async leader(paused?: TrialMember): Promise<TrialMember> {
     const asked = this.members.filter((member) => member !== paused);
-    return patiently("the members have no leader", async () => {
+    return patiently("no leader was elected", async () => {
       const named = await Promise.all(asked.map((member) => member.leaderAddress().catch(() => undefined)));
       return asked.find(({ address }) => named.every((other) => other === address));
     });
@@ -121,7 +121,7 @@ export class TrialCluster {
 
   /** Retries a write on a leader other than `paused` until it is acknowledged. */
   async put(key: string, value: string, paused?: TrialMember): Promise<void> {
-    await patiently("no write is acknowledged", async () => {
+    await patiently("no write was acknowledged", async () => {
       if (this.#writer === undefined || this.#writer === paused) this.#writer = await this.leader(paused);
       if (await this.#writer.put(key, value)) return true;
       this.#writer = undefined;

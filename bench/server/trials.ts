@@ -93,10 +93,10 @@ async function endAll(product: TrialProduct, how: "power cut" | "kill -9"): Prom
     const leader = await cluster.leader();
     let found = 0;
     await forEach(WRITES, async (i) => {
-      const value = await patiently("a key cannot be read", () => leader.get(`key/${i}`));
+      const value = await patiently("failed to read a key", () => leader.get(`key/${i}`));
       if (value === `value/${i}`) found += 1;
     });
-    print(`  ${how} of all members: ${figure(found)} of ${figure(WRITES)} acknowledged writes are there`);
+    print(`  ${how} of all members: ${figure(found)} of ${figure(WRITES)} acknowledged writes survived`);
   });
 }
 
@@ -131,7 +131,7 @@ async function pauseLeaders(product: TrialProduct): Promise<void> {
       if (answers.old > oldBefore) trialsWithOld += 1;
     }
     print(
-      `  paused and replaced leader: old values in ${trialsWithOld} of ${PAUSES} trials (${figure(answers.old)} of ${figure(answers.all)} linearizable reads)`,
+      `  paused and replaced leader: stale reads in ${trialsWithOld} of ${PAUSES} trials (${figure(answers.old)} of ${figure(answers.all)} linearizable reads)`,
     );
   });
 }
@@ -144,13 +144,13 @@ async function tryProduct(title: string, product: TrialProduct): Promise<void> {
 }
 
 if (process.platform !== "linux" || process.getuid?.() !== 0) {
-  print("skipped: only root on Linux can mount the file systems");
+  print("skipped: mounting the file systems requires root on Linux");
 } else {
   const only = flags.only.split(",");
   if (only.includes("ours")) await tryProduct("d-engine, with its default settings", ours);
   if (only.includes("rust")) {
     const rust = compileRust();
-    if (rust === undefined) print("d-engine (Rust) is left out, because Cargo cannot compile it here");
+    if (rust === undefined) print("skipped d-engine (Rust): Cargo cannot compile it here");
     else await tryProduct("d-engine (Rust) 0.2.4, with its default settings", rust);
   }
 }

@@ -20,10 +20,10 @@ export class Bank implements StateMachine {
   }
 
   #carryOut(order: Order): Receipt {
-    if (!Number.isSafeInteger(order.amount) || order.amount <= 0) return { done: false, reason: "no amount" };
+    if (!Number.isSafeInteger(order.amount) || order.amount <= 0) return { done: false, reason: "invalid amount" };
     if (order.kind === "transfer") {
       const left = (this.#accounts.get(order.from) ?? 0) - order.amount;
-      if (left < 0) return { done: false, reason: `${order.from} has too little` };
+      if (left < 0) return { done: false, reason: `${order.from} has insufficient funds` };
       this.#accounts.set(order.from, left);
     }
     const balance = (this.#accounts.get(order.to) ?? 0) + order.amount;

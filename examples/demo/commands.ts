@@ -9,13 +9,13 @@ export const help: readonly string[] = [
   "put KEY VALUE         write a key",
   "get KEY               read it",
   "del KEY               delete it",
-  "cas KEY OLD NEW       write NEW if the value is OLD (- for: if the key is absent)",
-  "range [PREFIX]        all keys, or those that begin with PREFIX",
+  "cas KEY OLD NEW       write NEW if the value is OLD (- means the key is absent)",
+  "range [PREFIX]        list all keys, or those that start with PREFIX",
   "watch PREFIX          print changes as they happen",
-  "members               who takes part, who leads",
-  "kill [NAME]           kill -9 a node, the leader if none is named",
-  "start NAME            start a killed node again",
-  "tour                  watch the whole thing happen",
+  "members               list the members and the leader",
+  "kill [NAME]           kill -9 a node (default: the leader)",
+  "start NAME            restart a killed node",
+  "tour                  run the guided tour",
   "help, quit",
 ];
 
@@ -46,7 +46,7 @@ export class Commands {
     const { running } = this.#cluster;
     const node = running[(this.#turn += 1) % running.length];
     if (node === undefined)
-      throw new OrderFailure({ code: "UNAVAILABLE", mayHaveApplied: false, message: "no node runs; start one" });
+      throw new OrderFailure({ code: "UNAVAILABLE", mayHaveApplied: false, message: "no node is running; start one" });
     return node;
   }
 
@@ -94,7 +94,7 @@ export class Commands {
         print(
           (await this.#node().ask<Answers["compareAndSwap"]>({ kind: "compareAndSwap", key: first, expected, value: third }))
             ? "swapped"
-            : "refused: the value is another",
+            : "rejected: the value does not match",
         );
         break;
       }
@@ -122,32 +122,32 @@ export class Commands {
       }
       case "kill": {
         const node = first === undefined ? await this.#cluster.leader() : this.#find(first);
-        if (node?.isRunning !== true) return this.#usage("kill [n1 | n2 | n3], one that runs");
+        if (node?.isRunning !== true) return this.#usage("kill [n1 | n2 | n3] (a running node)");
         await node.kill();
         const running = this.#cluster.running.map(({ name }) => name);
-        print(`${node.name} is dead; ${running.join(" and ") || "nobody"} still ${running.length > 1 ? "run" : "runs"}`);
+        print(`killed ${node.name}; ${running.join(" and ") || "no node"} ${running.length > 1 ? "are" : "is"} still running`);
         const watches = this.#watches.get(node.name) ?? 0;
         if (watches > 0)
           print(
-            `${watches === 1 ? "its watch has" : `its ${watches} watches have`} ended with it: watch again, on one that runs`,
+            `${watches === 1 ? "its watch was" : `its ${watches} watches were`} closed: run watch again to use a running node`,
           );
         this.#watches.delete(node.name);
         if (this.#cluster.running.length >= 2) {
           const leader = await this.#cluster.leader();
-          print(`${leader.name} leads, in term ${(await leader.ask<Answers["leader"]>({ kind: "leader" })).term}`);
-        } else print("one of three is no majority: writes wait until another one starts");
+          print(`${leader.name} is the leader in term ${(await leader.ask<Answers["leader"]>({ kind: "leader" })).term}`);
+        } else print("quorum lost: writes will block until a second node starts");
         break;
       }
       case "start": {
         const node = first === undefined ? undefined : this.#find(first);
-        if (node === undefined || node.isRunning) return this.#usage("start [n1 | n2 | n3], one that does not run");
+        if (node === undefined || node.isRunning) return this.#usage("start [n1 | n2 | n3] (a stopped node)");
         await node.start();
-        print(`${node.name} runs, pid ${node.pid}`);
+        print(`started ${node.name}, pid ${node.pid}`);
         break;
       }
       case "tour":
       case "demo":
-        if (this.#cluster.running.length < 3) print("the tour wants all three nodes: start those that are dead");
+        if (this.#cluster.running.length < 3) print("the tour needs all three nodes: start the stopped ones");
         else await tour(this.#cluster, print);
         break;
       case "help":
@@ -157,7 +157,7 @@ export class Commands {
       case "exit":
         return false;
       default:
-        print(`unknown command ${command}; help tells which there are`);
+        print(`unknown command ${command}; type help for a list`);
     }
     return true;
   }

@@ -104,7 +104,7 @@ async function takeCommands(cluster: DemoCluster, lines: Lines, firstLine: strin
 
 async function main(): Promise<number> {
   const input = inputKind();
-  print("d-engine: three nodes on this machine, each a process of its own.");
+  print("d-engine: three nodes on this machine, each in its own process.");
   const cluster = await ProcessCluster.create<Order>({
     nodes: 3,
     program: new URL("node.js", import.meta.url),
@@ -122,18 +122,18 @@ async function main(): Promise<number> {
     await cluster.start();
     const members = await cluster.nodes[0]?.ask<Answers["members"]>({ kind: "members" });
     for (const { name, address } of members ?? [])
-      print(`  ${name}  pid ${cluster.nodes.find((node) => node.name === name)?.pid}, listens on ${address}`);
+      print(`  ${name}  pid ${cluster.nodes.find((node) => node.name === name)?.pid}, listening on ${address}`);
     const first = input === "commands" ? await lines?.next(FIRST_COMMAND_WITHIN_MS) : undefined;
     let complete = true;
     if (first === undefined) complete = await tour(cluster, print);
     if (lines !== undefined && (first !== undefined || input === "terminal")) {
       if (input === "terminal") {
         print("");
-        print("The three still run, and are yours to try:");
+        print("The cluster is still running. Try these commands:");
         for (const line of help) print(`  ${line}`);
       } else {
         const leader = await cluster.leader();
-        print(`${leader.name} leads, in term ${(await leader.ask<Answers["leader"]>({ kind: "leader" })).term}.`);
+        print(`${leader.name} is the leader in term ${(await leader.ask<Answers["leader"]>({ kind: "leader" })).term}.`);
       }
       await takeCommands(cluster, lines, first);
     }
@@ -145,7 +145,7 @@ async function main(): Promise<number> {
   } finally {
     lines?.close();
     await cluster.close();
-    print("All three are gone, and what they wrote is removed.");
+    print("Stopped all three nodes and removed their data.");
   }
 }
 

@@ -29,7 +29,7 @@ async function printWatch(prefix: string): Promise<{ readonly revision: number }
         }
       }
     } catch (error) {
-      if (!EngineError.is(error, "CLOSED")) tell(`the watch ended: ${String(error)}`);
+      if (!EngineError.is(error, "CLOSED")) tell(`watch failed: ${String(error)}`);
     }
   })();
   return registered;

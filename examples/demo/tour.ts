@@ -77,7 +77,7 @@ export async function tour(cluster: DemoCluster, print: Print): Promise<boolean>
   print("");
 
   const watcher = cluster.nodes.find((node) => node !== first) ?? first;
-  print(`A watch on ${watcher.name} follows all keys that begin with "config/". Writes through each of the nodes:`);
+  print(`${watcher.name} watches the prefix "config/". Writing through each node:`);
   await watcher.ask<Answers["watch"]>({ kind: "watch", prefix: "config/" });
   for (const [i, node] of cluster.nodes.entries()) {
     await node.ask<Answers["put"]>({
@@ -101,38 +101,33 @@ export async function tour(cluster: DemoCluster, print: Print): Promise<boolean>
   await first.ask<Answers["delete"]>({ kind: "delete", key: "config/mode" });
   await new Promise((resolve) => setTimeout(resolve, 100));
   print(
-    `Two wanted to change config/limit from 100: the first ${won ? "did" : "failed"}, the second ${lost ? "did too" : "was refused"}.`,
+    `Two compare-and-swaps of config/limit from 100: the first ${won ? "succeeded" : "failed"}, the second ${lost ? "also succeeded" : "was rejected"}.`,
   );
   print("");
 
-  print(
-    "Now a writer writes one key after the other, through all nodes in turn. In the middle of it the leader is killed (kill -9).",
-  );
+  print("Now a client writes keys sequentially, round-robin across the nodes. Midway, the leader is killed (kill -9).");
   const writer = new Writer(cluster);
   await writer.until(150);
   const before = writer.acknowledged.size;
   const killed = first;
   const started = performance.now();
   await killed.kill();
-  print(`${killed.name} is dead, after ${before} acknowledged writes. The other two wait for its heartbeats, in vain, and vote:`);
+  print(`${killed.name} is dead, after ${before} acknowledged writes. The other two miss its heartbeats and hold an election:`);
   const next = await cluster.leader();
   const ms = performance.now() - started;
   print(`${next.name} took over, in term ${await termOf(next)}, ${seconds(ms)} after the kill.`);
   await writer.until(before + 150);
-  print(`Writing goes on; the longest wait between two acknowledgements was ${seconds(writer.longestMs)}.`);
+  print(`Writes continue; the longest gap between acknowledgments was ${seconds(writer.longestMs)}.`);
   print("");
 
-  print(`${killed.name} starts again on the directory it left behind, and catches up.`);
+  print(`${killed.name} restarts from its data directory and catches up.`);
   await killed.start();
   await writer.until(writer.acknowledged.size + 150);
   await writer.stop();
 
   let missing = 0;
   for (const node of cluster.nodes) missing += await missingOn(node, writer.acknowledged);
-  const unknown =
-    writer.unknown.size === 0
-      ? ""
-      : ` (of ${writer.unknown.size} more the outcome was not told: the one that was asked had died)`;
+  const unknown = writer.unknown.size === 0 ? "" : ` (${writer.unknown.size} more had an unknown outcome because the node died)`;
   print(
     `${writer.acknowledged.size} writes were acknowledged${unknown}. Read back from each of the three nodes: ${missing === 0 ? "nothing is missing" : `${missing} ARE MISSING`}.`,
   );

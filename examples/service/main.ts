@@ -52,7 +52,7 @@ async function runSale({ client, shows }: Shop, processes: ReadonlyMap<string, C
   await shows.create("opera", { seats: 3 });
   await shows.update("opera", (show) => ({ seats: (show?.seats ?? 0) + 2 }));
   await client.put("flags/sale", "open");
-  for (let turn = 0; turn < 4; turn++) console.log("ann asks:", await buy(urlOf(turn), "ann"));
+  for (let turn = 0; turn < 4; turn++) console.log("ann requests a ticket:", await buy(urlOf(turn), "ann"));
 
   const desk = await deskUrl();
   const victim = [...replicas].find((replica) => replica.text() === desk)!.key;

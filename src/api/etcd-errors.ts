@@ -57,19 +57,22 @@ export const ETCD_ERRORS = {
   authFailed: [3, "etcdserver: authentication failed, invalid user ID or password"],
   passwordTooLong: [2, "bcrypt: password length exceeds 72 bytes"],
   // etcd has no such errors, because it accepts these requests.
-  passwordEmpty: [3, "etcdserver: password is empty: give one, or say no_password"],
-  passwordNotWanted: [3, "etcdserver: password is given for a user with no_password"],
-  passwordZeroByte: [3, "etcdserver: password has a zero byte"],
-  badPasswordHash: [3, "etcdserver: hashedPassword must be a hash of bcrypt, and come without a password"],
+  passwordEmpty: [3, "etcdserver: password is empty: provide one, or set no_password"],
+  passwordNotWanted: [3, "etcdserver: password is not allowed with no_password"],
+  passwordZeroByte: [3, "etcdserver: password contains a NUL byte"],
+  badPasswordHash: [3, "etcdserver: hashedPassword must be a bcrypt hash and cannot be combined with password"],
   nameTooLong: [3, "etcdserver: name is longer than 256 characters"],
-  rootHasNoPassword: [9, "etcdserver: no administrator could log in: give one a password, or call with a client certificate"],
-  tokenEnded: [14, "etcdserver: the token of this stream has expired"],
+  rootHasNoPassword: [
+    9,
+    "etcdserver: no administrator would be able to authenticate: set a password for one, or use a client certificate",
+  ],
+  tokenEnded: [14, "etcdserver: auth token of this stream has expired"],
   permissionDenied: [7, "etcdserver: permission denied"],
   invalidAuthToken: [16, "etcdserver: invalid auth token"],
   wrongDowngradeVersion: [3, "etcdserver: wrong downgrade target version format"],
   invalidDowngradeVersion: [3, "etcdserver: invalid downgrade target version"],
   // etcd has no such error, because it does not limit response size.
-  answerTooLarge: [8, "etcdserver: done, but the values that were asked for exceed what one answer may hold"],
+  answerTooLarge: [8, "etcdserver: request was applied, but the requested values exceed the maximum response size"],
   // etcd sends these with status UNKNOWN, and clients rely on that.
   recipeLeaseNotFound: [2, "etcdserver: requested lease not found"],
   recipeEmptyKey: [2, "etcdserver: key is not provided"],
@@ -146,7 +149,7 @@ function rpcErrorOf(error: AnyEngineError): RpcError {
     case "OVERLOADED":
       // etcd does not limit response size, so it has no message for this.
       if (error.details.limit === "rangeBytes") {
-        const text = `etcdserver: the answer exceeds ${error.details.max} bytes: set a limit, or use RangeStream`;
+        const text = `etcdserver: response exceeds ${error.details.max} bytes: set a limit, or use RangeStream`;
         return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, text);
       }
       if (error.details.limit === "answerBytes" || error.details.limit.startsWith("user."))

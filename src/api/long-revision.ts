@@ -67,11 +67,11 @@ export class LongRevision implements WatchSink, AsyncIterable<Uint8Array> {
 
   /** The client was too slow for the node to retain the revision. It gets an error and starts over. */
   onCompacted(): void {
-    this.#fail(new RpcError(GrpcStatus.UNAVAILABLE, "etcdserver: the revision was compacted while it was sent"));
+    this.#fail(new RpcError(GrpcStatus.UNAVAILABLE, "etcdserver: revision was compacted while it was being sent"));
   }
 
   onEnd(error: unknown): void {
-    this.#fail(new RpcError(GrpcStatus.UNAVAILABLE, "etcdserver: the revision cannot be read again", { cause: error }));
+    this.#fail(new RpcError(GrpcStatus.UNAVAILABLE, "etcdserver: failed to reread revision", { cause: error }));
   }
 
   #fail(error: Error): void {

@@ -93,7 +93,7 @@ export class CommandLine {
 
   word(name: string): string {
     const value = this.#words.get(name);
-    if (value === undefined) throw usageError(`${name.toUpperCase()} is missing`);
+    if (value === undefined) throw usageError(`missing argument ${name.toUpperCase()}`);
     return value;
   }
 
@@ -118,7 +118,9 @@ export function parseCommandLine(spec: CommandSpec, args: readonly string[]): Co
   // different key than intended.
   const lost = args.find((arg) => arg.includes("\uFFFD"));
   if (lost !== undefined)
-    throw usageError(`${JSON.stringify(lost)} is not UTF-8, or holds U+FFFD; values can come by standard input`);
+    throw usageError(
+      `argument ${JSON.stringify(lost)} is not valid UTF-8 or contains U+FFFD; pass binary values on standard input`,
+    );
   const byName = new Map(spec.options.map((option) => [option.name, option]));
   const byShort = new Map(spec.options.filter(({ short }) => short !== undefined).map((option) => [option.short, option]));
   const values = new Map<string, string | boolean | string[]>();
@@ -131,16 +133,16 @@ export function parseCommandLine(spec: CommandSpec, args: readonly string[]): Co
     }
     if (option.kind === "flag") {
       const value = inline === undefined ? true : flagValue(inline);
-      if (value === undefined) throw usageError(`${shown} takes no value, or =true or =false`);
+      if (value === undefined) throw usageError(`${shown} takes no value other than =true or =false`);
       values.set(option.name, value);
       return;
     }
     const given = inline ?? next();
-    if (given === undefined) throw usageError(`${shown} needs a value`);
+    if (given === undefined) throw usageError(`${shown} requires a value`);
     // etcdctl spells some of these values in uppercase.
     const value = option.choices?.find((choice) => choice === given.toLowerCase()) ?? given;
     if (option.kind === "number" && !/^-?\d+$/.test(value))
-      throw usageError(`${shown} needs a whole number, not ${JSON.stringify(value)}`);
+      throw usageError(`${shown} requires an integer, not ${JSON.stringify(value)}`);
     if (option.kind === "number" && !Number.isSafeInteger(Number(value))) throw usageError(`${shown} ${value} is too large`);
     if (option.choices !== undefined && !option.choices.includes(value))
       throw usageError(`${shown} must be one of ${option.choices.join(", ")}, not ${JSON.stringify(value)}`);
@@ -199,16 +201,16 @@ function placeWords(
     const value = words[at];
     if (value === undefined) {
       if (word.optional === true) continue;
-      throw usageError(`${word.name.toUpperCase()} is missing`);
+      throw usageError(`missing argument ${word.name.toUpperCase()}`);
     }
     placed.set(word.name, value);
     at += 1;
   }
   const rest = [...words.slice(at), ...behind];
   const restWord = spec.words.find((word) => word.rest !== undefined);
-  if (restWord === undefined && rest.length > 0) throw usageError(`${JSON.stringify(rest[0])} is one word too many`);
+  if (restWord === undefined && rest.length > 0) throw usageError(`unexpected argument ${JSON.stringify(rest[0])}`);
   if (restWord !== undefined && restWord.optional !== true && rest.length === 0)
-    throw usageError(`${restWord.name.toUpperCase()} is missing`);
+    throw usageError(`missing argument ${restWord.name.toUpperCase()}`);
   return new CommandLine(values, placed, rest);
 }
 
@@ -217,12 +219,12 @@ const ETCDCTLS: Readonly<Record<string, string>> = { w: "output", "write-out": "
 
 function unknownOption(given: string, spec: CommandSpec): string {
   const ours = ETCDCTLS[given.replace(/^-+/, "")];
-  if (spec.options.some(({ name }) => name === ours)) return `unknown option ${given}; here it is --${ours}`;
+  if (spec.options.some(({ name }) => name === ours)) return `unknown option ${given}; use --${ours} instead`;
   const near = nearest(
     given.replace(/^-+/, ""),
     spec.options.filter(({ hidden }) => hidden !== true).map(({ name }) => name),
   );
-  const words = spec.words.length === 0 ? "" : "; write words that begin with - after --";
+  const words = spec.words.length === 0 ? "" : "; put arguments that start with - after --";
   return `unknown option ${given}${near === undefined ? words : `; did you mean --${near}?`}`;
 }
 

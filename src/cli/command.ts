@@ -67,13 +67,13 @@ export async function readStdin(world: World): Promise<Uint8Array> {
   const pieces: Buffer[] = [];
   let bytes = 0;
   const stdin = addAbortSignal(world.signal, world.stdin);
-  if (world.isTerminal.stdin) world.say("reading standard input; Ctrl-D ends it");
+  if (world.isTerminal.stdin) world.say("reading from standard input; press Ctrl-D to finish");
   try {
     for await (const piece of stdin) {
       const read = Buffer.from(piece as Uint8Array | string);
       pieces.push(read);
       bytes += read.length;
-      if (bytes > STDIN_BYTES_MAX) throw new ExitError(EXIT.usage, "standard input is larger than 64 MiB");
+      if (bytes > STDIN_BYTES_MAX) throw new ExitError(EXIT.usage, `standard input exceeds ${STDIN_BYTES_MAX >> 20} MiB`);
     }
   } catch (error) {
     if (world.signal.aborted) throw new ExitError(EXIT.unavailable, "interrupted", { cause: error });

@@ -12,6 +12,6 @@ export function durationMs(text: string, where: string): number {
     read += part;
   }
   if (read !== text || text === "" || !Number.isSafeInteger(Math.ceil(ms)))
-    throw usageError(`${where} needs a time such as 300ms or 1h30m, not ${JSON.stringify(text)}`);
+    throw usageError(`${where} must be a duration such as 300ms or 1h30m, not ${JSON.stringify(text)}`);
   return ms;
 }

@@ -43,7 +43,7 @@ export function isAccessRefused(error: unknown): boolean {
 
 /** Adds a hint, because etcd's message for an unauthenticated call does not say what is missing. */
 export function withLoginRemedy(message: string): string {
-  return message.endsWith("user name is empty") ? `${message} (auth is on: log in with --user, or give --token)` : message;
+  return message.endsWith("user name is empty") ? `${message} (authentication is enabled: specify --user or --token)` : message;
 }
 
 /** Maps an error to a message and exit status. `isWrite` means that the call may have changed something. */
@@ -62,11 +62,13 @@ export function exitOf(error: unknown, isWrite: boolean): ExitError {
       return new ExitError(EXIT.unavailable, "interrupted", { cause: error });
     const code = isWrite && error.mayHaveRun ? EXIT.mayHaveApplied : EXIT.unavailable;
     const message = withRemedy(error.message);
-    return new ExitError(code, code === EXIT.mayHaveApplied ? `${message} (it may have been done)` : message, { cause: error });
+    return new ExitError(code, code === EXIT.mayHaveApplied ? `${message} (the change may have been applied)` : message, {
+      cause: error,
+    });
   }
   if (EngineError.is(error)) {
     if (error.mayHaveApplied)
-      return new ExitError(EXIT.mayHaveApplied, `${error.message} (it may have been done)`, { cause: error });
+      return new ExitError(EXIT.mayHaveApplied, `${error.message} (the change may have been applied)`, { cause: error });
     const isUnanswered =
       error.code === "UNAVAILABLE" || error.code === "TIMEOUT" || error.code === "CLOSED" || error.code === "ABORTED";
     const code = error.code === "INVALID_ARGUMENT" ? EXIT.usage : isUnanswered ? EXIT.unavailable : EXIT.refused;
@@ -78,9 +80,9 @@ export function exitOf(error: unknown, isWrite: boolean): ExitError {
 /** Condenses a TLS certificate error to one line and names the option that can fix it. */
 function withRemedy(message: string): string {
   if (/alert certificate required/.test(message))
-    return "no endpoint can be reached: it asks for a client's certificate (--cert, --key)";
+    return "no endpoint is reachable: the server requires a client certificate (--cert, --key)";
   const line = message.trim().replaceAll(/\s*\n\s*/g, " ");
   return /self-signed certificate|unable to (get|verify)/.test(line)
-    ? `${line} (--cacert says who signs servers' certificates)`
+    ? `${line} (use --cacert to specify the CA of the server's certificate)`
     : line;
 }

@@ -18,7 +18,7 @@ export const TTL_OPTION: OptionSpec = {
 };
 
 const TTL_SECONDS = 10;
-const NOT_RENEWED = "its lease could not be renewed in time";
+const NOT_RENEWED = "lease could not be renewed in time";
 /** After a loss the servers are probably unreachable, so the CLI does not wait for a full --timeout. */
 const LOST_TIMEOUT_MS = 500;
 
@@ -40,7 +40,7 @@ export function withHolding(
   use: (holding: Holding) => Promise<ExitCode>,
 ): Promise<ExitCode> {
   const ttlMs = (line.number("ttl") ?? TTL_SECONDS) * 1_000;
-  if (ttlMs < 1_000) throw usageError("--ttl must be a whole number of seconds, at least 1");
+  if (ttlMs < 1_000) throw usageError("--ttl must be at least 1 second");
   return withClient(
     line,
     world,

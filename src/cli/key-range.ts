@@ -24,20 +24,20 @@ export function keyRangeOf(line: CommandLine): KeyRangeFields {
   const key = line.optionalWord("key");
   const end = line.optionalWord("end");
   const chosen = ["prefix", "from-key", "all"].filter((name) => line.flag(name));
-  if (chosen.length > 1) throw usageError(`--${chosen.join(" and --")} exclude each other`);
+  if (chosen.length > 1) throw usageError(`--${chosen.join(" and --")} are mutually exclusive`);
   if (line.flag("all")) {
-    if (key !== undefined) throw usageError("--all takes no KEY");
+    if (key !== undefined) throw usageError("KEY cannot be used with --all");
     return { key: ZERO, range_end: ZERO };
   }
-  if (key === undefined) throw usageError("KEY is missing; --all means every key");
-  if (end !== undefined && chosen.length > 0) throw usageError(`--${chosen[0] ?? ""} takes no END`);
+  if (key === undefined) throw usageError("missing argument KEY; use --all to match every key");
+  if (end !== undefined && chosen.length > 0) throw usageError(`END cannot be used with --${chosen[0] ?? ""}`);
   const bytes = encodeText(key);
   if (line.flag("prefix")) {
-    if (bytes.length === 0) throw usageError("an empty prefix is every key: say --all");
+    if (bytes.length === 0) throw usageError("an empty prefix matches every key: use --all instead");
     return { key: bytes, range_end: prefixRangeEnd(bytes) };
   }
   if (line.flag("from-key")) return { key: bytes.length === 0 ? ZERO : bytes, range_end: ZERO };
-  if (bytes.length === 0) throw usageError("an empty KEY does not exist");
+  if (bytes.length === 0) throw usageError("KEY must not be empty");
   return { key: bytes, range_end: end === undefined ? new Uint8Array(0) : encodeText(end) };
 }
 

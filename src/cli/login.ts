@@ -34,9 +34,9 @@ export function loginOf(line: CommandLine, environment: World["environment"]): C
   const isGiven = given.user !== undefined || given.token !== undefined;
   const user = isGiven ? given.user : variable("D_ENGINE_USER", "ETCDCTL_USER");
   const token = isGiven ? given.token : variable("D_ENGINE_TOKEN", "ETCDCTL_AUTH_JWT_TOKEN");
-  if (user && token) throw usageError("a user and a token exclude each other");
-  if (!user && line.has("password")) throw usageError("--password needs --user");
-  if (token && !/^[!-~]+$/.test(token)) throw usageError("a token is a text of printable ASCII");
+  if (user && token) throw usageError("a user and a token are mutually exclusive");
+  if (!user && line.has("password")) throw usageError("--password requires --user");
+  if (token && !/^[!-~]+$/.test(token)) throw usageError("token must consist of printable ASCII characters");
   if (token) return { token };
   if (!user) return undefined;
   const inherited = variable("D_ENGINE_PASSWORD", "ETCDCTL_PASSWORD");
@@ -60,5 +60,5 @@ export function splitUser(text: string): { readonly name: string; readonly passw
 export async function withPassword(line: CommandLine, options: readonly OptionSpec[], world: World): Promise<CommandLine> {
   const login = options.includes(LOGIN_OPTIONS[0]!) ? loginOf(line, world.environment) : undefined;
   if (login === undefined || "token" in login || login.password !== undefined) return line;
-  return line.with("password", await readPassword(world, `password of ${login.name}`));
+  return line.with("password", await readPassword(world, `password for ${login.name}`));
 }

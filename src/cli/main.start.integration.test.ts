@@ -64,7 +64,7 @@ test("the runner forwards signals to the server", { timeout: 120_000 }, async (c
   assert.equal(code, EXIT.done);
 });
 
-const NO_NPM = spawnSync("npm", ["--version"]).status === 0 ? false : "there is no npm on this machine";
+const NO_NPM = spawnSync("npm", ["--version"]).status === 0 ? false : "npm is not installed";
 
 for (const signal of ["SIGINT", "SIGTERM"] as const) {
   test(

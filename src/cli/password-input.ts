@@ -21,7 +21,7 @@ export async function readPassword(world: World, question: string): Promise<stri
   try {
     if (isTyped) world.say(`${question}:`);
     const password = (await readLine(stdin, isTyped, world.signal)).replace(/\r$/, "");
-    if (password === "") throw usageError(isTyped ? "the password is empty" : `standard input has no line with the ${question}`);
+    if (password === "") throw usageError(isTyped ? "password must not be empty" : `expected the ${question} on standard input`);
     return password;
   } finally {
     if (isTyped) stdin.setRawMode?.(false);
@@ -62,7 +62,7 @@ function readLine(stdin: Readable, isTyped: boolean, signal: AbortSignal): Promi
         if (isTyped && byte === KEYS.interrupt) return interrupt();
         if (isTyped) type(line, byte);
         else line.push(byte);
-        if (line.length > LINE_BYTES_MAX) return finish(usageError(`the password is longer than ${LINE_BYTES_MAX} bytes`));
+        if (line.length > LINE_BYTES_MAX) return finish(usageError(`password exceeds ${LINE_BYTES_MAX} bytes`));
       }
     };
     if (signal.aborted) return interrupt();

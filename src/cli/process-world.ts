@@ -41,7 +41,7 @@ function processWorld(): World {
   process.stdout.on("error", (error: NodeJS.ErrnoException) => {
     // A broken pipe, as with `| head -1`, is not an error.
     const isGone = error.code === "EPIPE";
-    if (!isGone) process.stderr.write(`d-engine: the output cannot be written: ${error.code ?? error.message}\n`);
+    if (!isGone) process.stderr.write(`d-engine: failed to write output: ${error.code ?? error.message}\n`);
     const code = isGone ? EXIT.done : EXIT.refused;
     outputCode ??= code;
     controller.abort("output");

@@ -15,7 +15,7 @@ import { CLI } from "../../test/support/paths.ts";
 
 const PROGRAMS = ["ours", ...ETCDS.filter(({ version }) => version === "3.7").map(({ program }) => program)];
 /** util-linux's `script` runs a program in a pseudoterminal. */
-const NO_TERMINAL = /util-linux/.test(String(spawnSync("script", ["--version"]).stdout)) ? false : "there is no script(1)";
+const NO_TERMINAL = /util-linux/.test(String(spawnSync("script", ["--version"]).stdout)) ? false : "script(1) is not installed";
 
 for (const program of PROGRAMS) {
   test(`users and roles, with ${program === "ours" ? "this server" : "etcd 3.7"}`, { timeout: 120_000 }, async (context) => {

@@ -453,7 +453,7 @@ test("a command exits with status 3 if no server responds", async (context) => {
   await new Promise<void>((resolve) => void hung.listen(0, "127.0.0.1", () => resolve()));
   const mute = `127.0.0.1:${(hung.address() as net.AddressInfo).port}`;
   const slow = await ask(["put", "x", "y", "--endpoints", mute, "--timeout", "200ms"]);
-  assert.equal(slow.code, EXIT.unavailable, "the request was never sent, because the other side is not a server");
+  assert.equal(slow.code, EXIT.unavailable, "the request was never sent, because the endpoint is not a server");
 });
 
 test("if a server accepts a call but never responds, a write exits with status 5 and a read with 3, even on a signal", async (context) => {

@@ -8,7 +8,7 @@ import { startEtcd } from "../server/test/servers.ts";
 import { Program, temporaryDirectory } from "./test/processes.ts";
 import { run, type Ran, type RunOptions } from "./test/world.ts";
 
-const NO_ETCD = spawnSync("etcd", ["--version"]).status === 0 ? false : "there is no etcd on this machine";
+const NO_ETCD = spawnSync("etcd", ["--version"]).status === 0 ? false : "etcd is not installed";
 
 test(
   "the key, watch, transaction, lease, lock, election and health commands work with a real etcd",
@@ -43,7 +43,7 @@ test(
     await says(["status"], /leader +n1/);
     const backup = path.join(directory, "backup");
     await says(["snapshot", "save", backup], /saved at/);
-    assert.equal((await ask(["snapshot", "status", backup])).code, EXIT.refused, "this program cannot read etcd's own format");
+    assert.equal((await ask(["snapshot", "status", backup])).code, EXIT.refused, "the CLI cannot read etcd's snapshot format");
     const held = new Program(context, ["lock", "l", "--endpoints", address, "echo", "held"]);
     assert.equal(await held.ended, EXIT.done);
     assert.equal(held.stdout, "held\n");

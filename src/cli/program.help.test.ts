@@ -110,7 +110,7 @@ test("help is printed for --help or -h in any position, for help COMMAND, and fo
   for (const args of [["--help"], ["-h"], ["help"]]) assert.equal((await run(args)).stdout, overview());
   assert.match((await run(["help", "lease"])).stdout, /usage: d-engine lease grant[\s\S]*usage: d-engine lease revoke/);
   const behind = await run(["lock", "--endpoints", "127.0.0.1:1", "n", "--", "x", "--help"]);
-  assert.equal(behind.code, EXIT.unavailable, "an option of the command that the program runs is not for the program");
+  assert.equal(behind.code, EXIT.unavailable, "an option after -- belongs to the child command");
 });
 
 test("a missing or unknown command prints nothing to stdout, and the error suggests a similar one", async () => {

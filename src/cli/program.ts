@@ -58,9 +58,9 @@ const isTwoWords = (args: readonly string[]): boolean => commands.some(({ spec }
 
 /** etcdctl commands that have a different name here or are unnecessary. */
 const ETCDCTLS: Readonly<Record<string, string>> = {
-  compaction: "here it is compact",
-  defrag: "space that compaction frees is given back by itself",
-  alarm: "status shows alarms, and each ends by itself when its cause does",
+  compaction: "use compact instead",
+  defrag: "space freed by compaction is reclaimed automatically",
+  alarm: "alarms are shown by status, and clear automatically once their cause is resolved",
 };
 
 /** Finds the command whose name is the longest prefix of the arguments. */
@@ -74,16 +74,18 @@ function findCommand(args: readonly string[]): { readonly command: ProgramComman
   const within = commands.filter(({ spec }) => spec.name.startsWith(`${first} `)).map(({ spec }) => spec.name);
   if (within.length > 0) {
     const asked = second === undefined || second.startsWith("-");
-    throw usageError(`${asked ? `${first} needs another word` : `no command ${first} ${second}`}: ${within.join(", ")}`);
+    throw usageError(
+      `${asked ? `${first} requires a subcommand` : `unknown command ${first} ${second}`}; available: ${within.join(", ")}`,
+    );
   }
   const ours = Object.hasOwn(ETCDCTLS, first) ? ETCDCTLS[first] : undefined;
-  if (ours !== undefined) throw usageError(`no command ${JSON.stringify(first)}: ${ours}`);
+  if (ours !== undefined) throw usageError(`unknown command ${JSON.stringify(first)}: ${ours}`);
   const near = nearest(
     first,
     commands.map(({ spec }) => spec.name.split(" ")[0] ?? ""),
   );
   throw usageError(
-    `no command ${JSON.stringify(first)}${near === undefined ? "" : `; did you mean ${near}?`} (d-engine --help lists them)`,
+    `unknown command ${JSON.stringify(first)}${near === undefined ? "" : `; did you mean ${near}?`} (run d-engine --help for a list)`,
   );
 }
 
@@ -102,12 +104,12 @@ export function overview(): string {
     ({ spec }) => `  ${spec.name.padEnd(width)}  ${spec.summary.split(". ")[0]?.replace(/\.$/, "") ?? ""}`,
   );
   return [
-    "usage: d-engine COMMAND [WORDS] [OPTIONS]",
+    "usage: d-engine COMMAND [ARGUMENTS] [OPTIONS]",
     "",
     ...lines,
     "",
-    "d-engine COMMAND --help tells more of each.",
-    "Exit codes: 0 done, 1 no, 2 usage, 3 unavailable, 4 refused, 5 may have been done.",
+    "Run d-engine COMMAND --help for details on a command.",
+    "Exit status: 0 success, 1 negative result, 2 usage error, 3 unavailable, 4 rejected, 5 may have been applied.",
     "",
   ].join("\n");
 }

@@ -160,7 +160,7 @@ export function connectionOf(line: CommandLine, environment: World["environment"
   const listed =
     line.text("endpoints") ?? environment["D_ENGINE_ENDPOINTS"] ?? environment["ETCDCTL_ENDPOINTS"] ?? DEFAULT_ENDPOINT;
   const found = endpoints ?? splitEndpoints(listed);
-  if (found.length === 0) throw usageError("--endpoints: none is given");
+  if (found.length === 0) throw usageError("--endpoints must not be empty");
   return { endpoints: found, tls: tlsOf(line, environment), login: loginOf(line, environment), timeoutMs: timeoutOf(line) };
 }
 
@@ -204,7 +204,7 @@ export function timeoutOf(line: CommandLine, defaultMs: number = DEFAULT_TIMEOUT
   const text = line.text("timeout");
   if (text === undefined) return defaultMs;
   const ms = durationMs(text, "--timeout");
-  if (ms < 1 || ms > TIMEOUT_MS_MAX) throw usageError("--timeout must be from 1ms to 24h");
+  if (ms < 1 || ms > TIMEOUT_MS_MAX) throw usageError("--timeout must be between 1ms and 24h");
   return ms;
 }
 
@@ -218,7 +218,7 @@ function tlsOf(line: CommandLine, environment: World["environment"]): ClientTls 
       return readFileSync(file);
     } catch (error) {
       throw usageError(
-        `${given === undefined ? variable : `--${option}`}: ${file} cannot be read: ${(error as NodeJS.ErrnoException).code ?? String(error)}`,
+        `${given === undefined ? variable : `--${option}`}: failed to read ${file}: ${(error as NodeJS.ErrnoException).code ?? String(error)}`,
       );
     }
   };
@@ -227,7 +227,7 @@ function tlsOf(line: CommandLine, environment: World["environment"]): ClientTls 
   const key = read("key");
   const isBlind = line.flag("insecure-skip-tls-verify");
   if (ca === undefined && cert === undefined && key === undefined && !isBlind) return undefined;
-  if ((cert === undefined) !== (key === undefined)) throw usageError("--cert and --key go together");
+  if ((cert === undefined) !== (key === undefined)) throw usageError("--cert and --key must be used together");
   return { ca, cert, key, rejectUnauthorized: !isBlind };
 }
 

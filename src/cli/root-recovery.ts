@@ -49,7 +49,8 @@ export async function leaveRecoveryRequest(directory: string, request: RecoveryR
   // Use a file that the server wrote, because the directory itself may have a different owner.
   const owner = await stat(path.join(directory, "identity"));
   const own = process.geteuid?.() ?? owner.uid;
-  if (own !== owner.uid && own !== 0) throw new Error(`only the user who owns the data (${owner.uid}) and root may do this`);
+  if (own !== owner.uid && own !== 0)
+    throw new Error(`must be run as the owner of the data directory (uid ${owner.uid}) or as root`);
   await place(path.join(directory, REQUEST), request, own === owner.uid ? undefined : owner);
 }
 
@@ -80,14 +81,16 @@ export async function takeRecoveryRequest(directory: string): Promise<RecoveryRe
   try {
     const found = await handle.stat();
     if (!(await withdrawRecoveryRequest(directory))) return undefined;
-    if (!found.isFile() || found.nlink !== 1 || found.size > REQUEST_BYTES_MAX) throw new Error("it is no small, plain file");
+    if (!found.isFile() || found.nlink !== 1 || found.size > REQUEST_BYTES_MAX)
+      throw new Error("request is not a small regular file");
     // Windows has no POSIX owners or modes, so only the directory's permissions apply there.
     const own = process.geteuid?.();
-    if (own !== undefined && found.uid !== own) throw new Error(`it belongs to the user ${found.uid}, and not to the server's`);
-    if (own !== undefined && (found.mode & 0o077) !== 0) throw new Error("others than its owner have rights on it");
-    if (Math.abs(Date.now() - found.mtimeMs) > RECOVERY_AGE_MS_MAX) throw new Error("it is older than an hour");
+    if (own !== undefined && found.uid !== own)
+      throw new Error(`request file is owned by uid ${found.uid}, not by the server's user`);
+    if (own !== undefined && (found.mode & 0o077) !== 0) throw new Error("request file is accessible to group or others");
+    if (Math.abs(Date.now() - found.mtimeMs) > RECOVERY_AGE_MS_MAX) throw new Error("request file is more than an hour old");
     const { hash, id } = parsedFields(parseAsciiJson(await handle.readFile()));
-    if (!isPasswordHash(hash)) throw new Error("it has no hash of a password");
+    if (!isPasswordHash(hash)) throw new Error("request contains no password hash");
     return { hash, id: typeof id === "string" ? id : undefined };
   } finally {
     await handle.close();

@@ -54,6 +54,6 @@ export async function reportFailure(
   const { code, message } = exitOf(error, command !== undefined && !READS.has(command.spec.name));
   if ((await command?.fail?.(message, args, world)) === true) return code;
   world.say(`d-engine: ${message}`);
-  if (code === EXIT.usage && command !== undefined) world.say(`d-engine ${command.spec.name} --help tells more`);
+  if (code === EXIT.usage && command !== undefined) world.say(`run d-engine ${command.spec.name} --help for usage`);
   return code;
 }

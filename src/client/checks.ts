@@ -11,9 +11,9 @@ export function isKey(target: Target): target is Key {
 export function checkOptions(options: object | undefined, known: ReadonlySet<string>, argument: string): void {
   if (options === undefined) return;
   if (typeof options !== "object" || options === null)
-    throw invalidArgument(argument, `it must be an object, not ${describeValue(options)}`);
+    throw invalidArgument(argument, `must be an object, got ${describeValue(options)}`);
   for (const name of Object.keys(options)) {
-    if (!known.has(name)) throw invalidArgument(argument, `unknown option ${name}; known are ${[...known].join(", ")}`);
+    if (!known.has(name)) throw invalidArgument(argument, `unknown option ${name}; valid options are ${[...known].join(", ")}`);
   }
 }
 
@@ -28,7 +28,7 @@ export function checkNumber(
   if (!fits)
     throw invalidArgument(
       argument,
-      `it must be ${integer ? "an integer" : "a number"} from ${min} to ${max}, not ${describeValue(value)}`,
+      `must be ${integer ? "an integer" : "a number"} from ${min} to ${max}, got ${describeValue(value)}`,
     );
 }
 
@@ -42,7 +42,7 @@ export function checkSignal(signal: AbortSignal | undefined): void {
     typeof given.aborted === "boolean" &&
     typeof given.addEventListener === "function" &&
     typeof given.removeEventListener === "function";
-  if (!fits) throw invalidArgument("signal", `it must be an AbortSignal, not ${describeValue(signal)}`);
+  if (!fits) throw invalidArgument("signal", `must be an AbortSignal, got ${describeValue(signal)}`);
 }
 
 export const FOLLOW_OPTIONS: ReadonlySet<string> = new Set(["signal"]);
@@ -59,7 +59,7 @@ export function followSignal(options: { readonly signal?: AbortSignal | undefine
 
 export function checkFlag(value: boolean | undefined, argument: string): void {
   if (value !== undefined && typeof value !== "boolean")
-    throw invalidArgument(argument, `it must be true or false, not ${describeValue(value)}`);
+    throw invalidArgument(argument, `must be a boolean, got ${describeValue(value)}`);
 }
 
 export function checkTimeout(timeoutMs: number | undefined): void {
@@ -69,7 +69,7 @@ export function checkTimeout(timeoutMs: number | undefined): void {
 
 export function checkChoice(value: string | undefined, argument: string, choices: readonly string[]): void {
   if (value !== undefined && !choices.includes(value))
-    throw invalidArgument(argument, `it must be one of ${choices.join(", ")}, not ${describeValue(value)}`);
+    throw invalidArgument(argument, `must be one of ${choices.join(", ")}, got ${describeValue(value)}`);
 }
 
 export function describeValue(value: unknown): string {

@@ -80,7 +80,7 @@ export class ClientCore {
         const failure = this.status.onStatus(message.status, this.lifecycle.isClosing);
         // A failed node sends nothing more to watches.
         if (failure !== undefined)
-          this.watches.end(new EngineError("CLOSED", `the node has failed: ${failure.message}`, {}, { cause: failure }));
+          this.watches.end(new EngineError("CLOSED", `node has failed: ${failure.message}`, {}, { cause: failure }));
         return;
       }
       case "watching":

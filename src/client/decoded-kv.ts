@@ -11,7 +11,7 @@ import type { WatchEvent } from "./watch.ts";
 /** Throws INVALID_ARGUMENT if the bytes are not UTF-8. */
 export function textOf(bytes: Uint8Array, what: string): string {
   const text = decodeText(bytes);
-  if (text === undefined) throw invalidArgument(what, "not UTF-8; read it as bytes");
+  if (text === undefined) throw invalidArgument(what, "not valid UTF-8; read it as bytes");
   return text;
 }
 
@@ -101,7 +101,7 @@ class StoredKeyValue implements KeyValue {
     try {
       return JSON.parse(text);
     } catch (cause) {
-      throw invalidArgument("value", `not JSON: ${String(cause)}`);
+      throw invalidArgument("value", `not valid JSON: ${String(cause)}`);
     }
   }
 

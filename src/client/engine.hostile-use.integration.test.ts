@@ -421,7 +421,7 @@ test("after the node's thread crashes, every call is rejected and close() does n
   assert.equal(engine.health().live, false);
   const began = performance.now();
   await engine.close();
-  assert.ok(performance.now() - began < 5_000, "there is nobody to wait for");
+  assert.ok(performance.now() - began < 5_000, "close() does not wait for a crashed thread");
 });
 
 test("calls get their responses instead of timing out if the event loop was blocked past their deadlines", async (context) => {

@@ -5,7 +5,7 @@
  */
 export class InvariantError extends Error {
   constructor(invariant: string) {
-    super(`broken invariant: ${invariant}`);
+    super(`invariant violated: ${invariant}`);
     this.name = "InvariantError";
   }
 }

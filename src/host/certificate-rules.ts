@@ -34,14 +34,13 @@ export function refusalByRules(
   certificate: X509Certificate | undefined,
   { names, hosts, uris, revoked }: CertificateRules,
 ): string | undefined {
-  if (certificate === undefined) return (names ?? hosts ?? uris) === undefined ? undefined : "no certificate was shown";
-  if (names !== undefined && !names.includes(commonNameOf(certificate)))
-    return "the common name of its certificate is not allowed";
+  if (certificate === undefined) return (names ?? hosts ?? uris) === undefined ? undefined : "no certificate was presented";
+  if (names !== undefined && !names.includes(commonNameOf(certificate))) return "certificate common name is not allowed";
   if (hosts !== undefined && !hosts.some((host) => isNamed(certificate, host)))
-    return "its certificate names no host that is allowed";
-  if (uris !== undefined && !uris.some((uri) => hasUri(certificate, uri))) return "its certificate has no URI that is allowed";
+    return "certificate does not match any allowed host";
+  if (uris !== undefined && !uris.some((uri) => hasUri(certificate, uri))) return "certificate does not match any allowed URI";
   for (let each: X509Certificate | undefined = certificate; each !== undefined; each = above(each))
-    if (revoked.has(each.serialNumber)) return `its certificate is revoked: serial number ${each.serialNumber}`;
+    if (revoked.has(each.serialNumber)) return `certificate is revoked: serial number ${each.serialNumber}`;
   return undefined;
 }
 

@@ -31,7 +31,7 @@ export function isPortFree(port: number): Promise<boolean> {
 export async function freePorts(count: number): Promise<readonly number[]> {
   const ports: number[] = [];
   for (let tries = 0; ports.length < count; tries++) {
-    if (tries === TRIES_MAX) throw new Error("no port is free");
+    if (tries === TRIES_MAX) throw new Error("failed to find a free port");
     const port = randomInt(FIRST_PORT, LAST_PORT);
     if (given.has(port)) continue;
     given.add(port);

@@ -10,7 +10,7 @@ import type { Address } from "./address.ts";
 import { listenAt, type Listening } from "./node-listening.ts";
 
 const hasIpv6 = Object.values(networkInterfaces()).some((all) => all?.some(({ address }) => address === "::1") === true);
-const NO_IPV6 = hasIpv6 ? false : "there is no IPv6 on this machine";
+const NO_IPV6 = hasIpv6 ? false : "this machine has no IPv6";
 
 async function listening(t: TestContext, place: Address | { readonly path: string }): Promise<Listening<Server>> {
   const opened = await listenAt(createServer, place);

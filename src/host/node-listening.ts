@@ -114,7 +114,7 @@ async function listenOnce<S extends Server>(
 function listen(server: Server, options: ListenOptions & SharingOptions): Promise<void> {
   return new Promise((resolve, reject) => {
     // Otherwise Node.js would throw an error that only a process-level handler could catch.
-    if (isForbidden()) throw invalidArgument("listen", "this process may not use the network: start Node.js with --allow-net");
+    if (isForbidden()) throw invalidArgument("listen", "network access is denied: start Node.js with --allow-net");
     server.once("error", reject);
     server.listen(options, () => {
       server.removeListener("error", reject);

@@ -14,7 +14,8 @@ export function isPem(text: string): boolean {
 
 /** Returns PEM unchanged, or reads the file at the given path. */
 export function readPem(source: string | Uint8Array, argument: string): string {
-  if (typeof source !== "string" && !(source instanceof Uint8Array)) throw invalidArgument(argument, "it must be a path or PEM");
+  if (typeof source !== "string" && !(source instanceof Uint8Array))
+    throw invalidArgument(argument, "must be a file path or PEM data");
   const text = typeof source === "string" ? source : Buffer.from(source).toString("utf8");
   if (typeof source !== "string" || isPem(text)) return text;
   try {
@@ -23,7 +24,7 @@ export function readPem(source: string | Uint8Array, argument: string): string {
     const bytes = readFileSync(text);
     return argument.endsWith(".crl") ? revocationsText(bytes) : bytes.toString("utf8");
   } catch (cause) {
-    throw invalidArgument(argument, `neither PEM nor a file that can be read: ${messageOf(cause)}`);
+    throw invalidArgument(argument, `not PEM data or a readable file: ${messageOf(cause)}`);
   }
 }
 

@@ -185,7 +185,12 @@ export class CallRouter {
       this.#context.transport?.setTls?.(tls);
     } catch (error) {
       const fields = { reason: asEngineError(error).message };
-      this.#context.post({ kind: "log", level: "error", message: "links between members keep their old certificates", fields });
+      this.#context.post({
+        kind: "log",
+        level: "error",
+        message: "failed to reload peer certificates; keeping the old ones",
+        fields,
+      });
     }
   }
 

@@ -21,7 +21,7 @@ export function endError(failure: EngineError | undefined, mayHaveApplied: boole
   }
   return new EngineError(
     "CLOSED",
-    mayHaveApplied ? "closed while the write was under way: it may have been applied" : "the engine is closed",
+    mayHaveApplied ? "closed while the write was in flight: it may have been applied" : "the engine is closed",
     {},
     { mayHaveApplied },
   );
@@ -39,7 +39,7 @@ export function removedError(mayHaveApplied = false): EngineError {
 
 /** Returns the error for a member whose data has diverged from the majority's. */
 export function wrongDataError(mayHaveApplied: boolean): EngineError {
-  const message = "the data of this member differ from those of the majority: use another member, and repair this one";
+  const message = "this member's data has diverged from the majority's: use another member, and repair this one";
   return new EngineError("UNAVAILABLE", message, { reason: "corrupt" }, { mayHaveApplied });
 }
 

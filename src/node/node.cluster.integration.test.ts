@@ -189,7 +189,7 @@ test("a member with a wiped disk is rejected when it returns under its old name"
     assert.ok(third.state.kind === "failed" && third.state.error.code === "INCOMPATIBLE", JSON.stringify(third.state));
     await assert.rejects(third.put("b", "2"), { code: "UNAVAILABLE", mayHaveApplied: false });
     await cluster.close("n3");
-    assert.equal((await engines[0]!.get("a"))?.text(), "1", "the other two go on");
+    assert.equal((await engines[0]!.get("a"))?.text(), "1", "the other two keep serving");
     // Only n2 is left to reject n1. One rejection does not fail a member, but n1 still does not
     // participate.
     const first = await reopenWiped("n1");
@@ -228,7 +228,7 @@ test("a new cluster with the same list rejects a member's directory from an earl
     assert.equal(await engines[0]!.get("a"), undefined);
     assert.ok(
       idsOf(engines).every((id) => !old.includes(id)),
-      "no id is used again",
+      "no ID is reused",
     );
     await cluster.close("n3");
     rmSync(cluster.dataDir("n3"), { recursive: true });
@@ -300,7 +300,11 @@ test("a single-member cluster opened without a listener can add one later", asyn
     await third.close();
     const fourth = await Engine.open({ dataDir, thread: "inline", peer: { listen } });
     for (const value of ["2", "3"]) await fourth.put("a", value);
-    assert.equal((await fourth.members()).members[0]?.peerAddress, "n1.test:2380", "it need say so only once");
+    assert.equal(
+      (await fourth.members()).members[0]?.peerAddress,
+      "n1.test:2380",
+      "the advertised address needs to be set only once",
+    );
     await fourth.close();
   } finally {
     await cluster.end();
@@ -366,7 +370,7 @@ test("a directory that has lost its log or its identity is rejected", async () =
       const directory = cluster.dataDir("n1");
       for (const file of readdirSync(directory)) if (missing.test(file)) rmSync(join(directory, file));
       await assert.rejects(cluster.open("n1"), { code: "CORRUPT" });
-      await assert.rejects(cluster.open("n1"), { code: "CORRUPT" }, "the directory is refused again");
+      await assert.rejects(cluster.open("n1"), { code: "CORRUPT" }, "the directory is rejected again");
       rmSync(directory, { recursive: true });
     }
   } finally {

@@ -163,7 +163,7 @@ for (const [operation, errno] of faults) {
       const { kvs } = await again.range({ prefix: "k" }, { keysOnly: true });
       const found = new Set(kvs.map(({ key }) => Number(key.slice(1))));
       for (const i of acknowledged) assert.ok(found.has(i), `k${i} was acknowledged`);
-      for (const i of never) assert.ok(!found.has(i), `k${i} was said to be never applied`);
+      for (const i of never) assert.ok(!found.has(i), `k${i} was reported as not applied`);
       await again.close();
     } finally {
       rmSync(directory, { recursive: true, force: true });
@@ -202,7 +202,7 @@ test("a bug during an iteration stops the node and fails every call, even those 
     for (const result of await Promise.allSettled(calls)) {
       assert.ok(
         result.status === "rejected" && EngineError.is(result.reason, "UNAVAILABLE"),
-        "the call fails at once, and not at its deadline",
+        "the call fails immediately, not at its deadline",
       );
       assert.equal(result.reason.mayHaveApplied, false);
     }
@@ -228,7 +228,7 @@ test("an in-flight range gets an error when its node fails", async () => {
     const results = await Promise.allSettled(ranges);
     assert.ok(
       results.some((result) => result.status === "rejected" && EngineError.is(result.reason, "UNAVAILABLE")),
-      "some range was still under way",
+      "some range was still in flight",
     );
     await engine.close();
   } finally {

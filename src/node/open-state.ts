@@ -69,10 +69,10 @@ async function openKvState({
 
 async function openUserState({ environment, options, storage }: OpenStateOptions): Promise<(host: StateHost) => OpenedState> {
   const { clock } = environment;
-  assert(environment.openStateMachine !== undefined, "an environment opens the state machine that its options name");
+  assert(environment.openStateMachine !== undefined, "the environment must support the configured state machine");
   const { module } = options.stateMachine!;
   const opened = await environment.openStateMachine();
-  const machine = new UserMachine({ machine: opened, name: module === "" ? "given as a function" : module, clock });
+  const machine = new UserMachine({ machine: opened, name: module === "" ? "(inline function)" : module, clock });
   const { store } = storage;
   const meta = store?.header?.meta;
   const applied = meta === undefined ? FOUNDED : { index: meta.lastIncludedIndex, clockMs: meta.clockMs };

@@ -57,12 +57,12 @@ export async function readSurvivor(storage: Storage, random: Random, pause: () =
   const { identity: bytes, log } = storage.recovered;
   const identity = bytes === undefined ? undefined : decodeIdentity(bytes);
   if (identity === undefined || log === undefined)
-    throw invalidArgument("from", "it holds no member that has taken part in a cluster");
+    throw invalidArgument("from", "the directory contains no member that has been active in a cluster");
   if (identity.state === "user") {
-    const what = { what: "state machine", found: "a state machine of your own (d-engine/raft)", supported: "key-value data" };
+    const what = { what: "state machine", found: "a custom state machine (d-engine/raft)", supported: "key-value data" };
     throw new EngineError(
       "INCOMPATIBLE",
-      "only key-value data can be recovered, and the directory holds a state machine of your own",
+      "only key-value data can be recovered, but the directory contains a custom state machine",
       what,
     );
   }

@@ -84,7 +84,7 @@ describe("connect() with auth enabled", { timeout: 120_000 }, () => {
     await Promise.all(
       [batchesOf(watch)(), client.put("app/k", ""), client.get("app/k")].map((call) => assert.rejects(call, refused)),
     );
-    assert.ok(performance.now() - began < PATIENT.timeoutMs / 2, "the calls do not wait until their time is over");
+    assert.ok(performance.now() - began < PATIENT.timeoutMs / 2, "the calls must fail well before their timeout");
     if (!lock.signal.aborted) await once(lock.signal, "abort");
     await auth.changePassword("app", "right");
     while (!(await client.put("app/k", "").then(Boolean, () => false))) await sleep(50);
@@ -131,7 +131,7 @@ test("the lease renewal thread reauthenticates while the application is blocked"
   block(4_500);
   assert.ok(lease.remainingMs() > 0);
   await client.put("k", "v", { lease });
-  assert.ok(messages.includes("the connection is lost"), "the stream has ended with its token");
+  assert.ok(messages.includes("the connection is lost"), "the stream must close when its token expires");
 });
 
 for (const protocol of ["auto", "etcd"] as const) {

@@ -23,7 +23,7 @@ test("a lease is renewed while its application is blocked, but not inline, and n
   block(4_600);
   assert.deepEqual([kept.remainingMs() > 0, inline.remainingMs(), impatient.remainingMs()], [true, 0, 0]);
   await client.put("k", "v", { lease: kept });
-  assert.ok(!messages.includes("the connection is lost"), "a client does not take its own absence for silence");
+  assert.ok(!messages.includes("the connection is lost"), "a blocked client must not mistake its own stall for a silent server");
 });
 
 test("d-engine/client loads no node or server, starts a thread only for a lease, and lets the process exit", async (context) => {

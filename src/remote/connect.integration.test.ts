@@ -167,7 +167,7 @@ for (const [way, protocol] of [
     assert.deepEqual(
       [(await strict()).kind, (await lenient()).kind, lease.signal.aborted],
       ["events", "events", false],
-      "a restart is none",
+      "a restart is not a restore",
     );
     await stop();
     await start(second);

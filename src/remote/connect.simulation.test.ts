@@ -38,7 +38,7 @@ async function begin(context: TestContext, options: Omit<ConnectOptions, "endpoi
 test("each write through connect() is applied once, and watches miss nothing, while responses and leaders are lost", async () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
     const connections = await simulate(seed).catch((cause: unknown) => Promise.reject(new Error(`seed ${seed}`, { cause })));
-    assert.ok(connections > 4, `seed ${seed} has broken too few connections`);
+    assert.ok(connections > 4, `seed ${seed} broke too few connections`);
   }
 });
 
@@ -84,7 +84,7 @@ test("a hung member delays a call by at most the connect timeout, even if a seco
   const { cluster, client, leader, followers, timed } = await begin(context);
   for (const name of [leader, followers[0]!]) cluster.link(name, "c1", "cut");
   assert.ok((await timed(client.increment("n"))) <= 2_000);
-  assert.ok((await timed(client.increment("n"))) < 100, "the search for the leader holds no call up");
+  assert.ok((await timed(client.increment("n"))) < 100, "leader discovery must not delay calls");
   assert.equal((await client.get("n"))?.text(), "2");
 });
 

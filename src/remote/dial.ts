@@ -33,14 +33,14 @@ export function createDial(settings: ConnectSettings, credentials: Credentials, 
     const ipAddresses = await resolver.resolve(parseEndpoint(address, false).host).catch((error: unknown) => {
       throw noEndpoint(messageOf(error), error);
     });
-    if (options.signal.aborted) throw noEndpoint("the attempt was given up");
+    if (options.signal.aborted) throw noEndpoint("the connection attempt was aborted");
     const channel = new Channel(address, ipAddresses, settings, credentials);
     options.signal.addEventListener("abort", () => channel.close());
     try {
       const link = await open(channel, options);
       protocol ??= link.protocol;
       // A write with sequence numbers must never be retried over a protocol without deduplication.
-      if (link.protocol !== protocol) throw noEndpoint(`it does not speak the protocol of ${protocol}`);
+      if (link.protocol !== protocol) throw noEndpoint(`the server does not support the ${protocol} protocol`);
       return link;
     } catch (error) {
       channel.close();
@@ -56,10 +56,10 @@ async function openOwn(channel: Channel, options: DialOptions): Promise<MemberLi
     const call = channel.stream(CALLS);
     const read = async (): Promise<void> => {
       for await (const answer of call) listener.onMessage(answer);
-      throw new Error("the server has ended the stream");
+      throw new Error("the server closed the stream");
     };
-    read().catch((error: unknown) => listener.onEnd(noEndpoint(`the connection is lost: ${messageOf(error)}`, error)));
-    channel.onLost = () => listener.onEnd(noEndpoint("the connection is lost"));
+    read().catch((error: unknown) => listener.onEnd(noEndpoint(`connection lost: ${messageOf(error)}`, error)));
+    channel.onLost = () => listener.onEnd(noEndpoint("connection lost"));
     return {
       get heard() {
         return channel.heard;

@@ -22,7 +22,7 @@ export function startLeaseThread(
   const start: LeaseWorkerStart = { version: VERSION, settings: { ...settings, auth: plainAuth }, addresses };
   const worker = new Worker(file, { workerData: start, execArgv: [], env: {}, name: "d-engine leases" });
   const post = (order: LeaseWorkerOrder): void => worker.postMessage(order, []);
-  let reason = "without a reason";
+  let reason = "unknown reason";
   credentials.onToken = (token) => post({ token });
   worker.on("message", (event: LeaseWorkerEvent) => {
     if (event.kind === "connected") events.onConnected();

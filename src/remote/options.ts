@@ -124,7 +124,8 @@ const TIME_BOUNDS = { min: 10, max: TIMER_MS_MAX };
 
 /** Throws INVALID_ARGUMENT. */
 export function resolveConnectOptions(given: ConnectOptions | string): ConnectSettings {
-  if (Array.isArray(given)) throw invalidArgument("options", "it is a list; write { endpoints: [...] } for several addresses");
+  if (Array.isArray(given))
+    throw invalidArgument("options", "must not be an array; use { endpoints: [...] } for multiple addresses");
   const options: Partial<ConnectOptions> = typeof given === "string" ? { endpoints: [given] } : (given ?? {});
   checkOptions(options, KNOWN, "options");
   const { endpoints, tls, auth, protocol = "auto", consistency = "linearizable", thread = "worker", log } = options;
@@ -137,7 +138,7 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
     signal,
   } = options;
   if (!Array.isArray(endpoints) || endpoints.length === 0 || endpoints.length > ENDPOINTS_MAX)
-    throw invalidArgument("endpoints", `it must be a list of 1 to ${ENDPOINTS_MAX} addresses, not ${describeValue(endpoints)}`);
+    throw invalidArgument("endpoints", `must be an array of 1 to ${ENDPOINTS_MAX} addresses, got ${describeValue(endpoints)}`);
   checkFlag(discovery, "discovery");
   checkChoice(protocol, "protocol", ["auto", "etcd"]);
   checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
@@ -148,7 +149,7 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
   checkSignal(signal);
   checkTimeout(timeoutMs);
   if (log !== undefined && typeof log !== "function")
-    throw invalidArgument("log", `it must be a function, not ${describeValue(log)}`);
+    throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
   return {
     endpoints: Array.from(endpoints, (endpoint) => withScheme(endpoint, tls !== undefined)),
     discovery,
@@ -169,9 +170,9 @@ export function resolveConnectOptions(given: ConnectOptions | string): ConnectSe
 
 function withScheme(endpoint: unknown, hasTls: boolean): string {
   try {
-    if (typeof endpoint !== "string") throw new TypeError(`an endpoint is a text, not ${describeValue(endpoint)}`);
+    if (typeof endpoint !== "string") throw new TypeError(`each endpoint must be a string, got ${describeValue(endpoint)}`);
     const { isTls, path, authority } = parseEndpoint(endpoint, hasTls);
-    if (hasTls && !isTls) throw new TypeError(`${endpoint} has no TLS, although the option tls is given`);
+    if (hasTls && !isTls) throw new TypeError(`${endpoint} is a plaintext address, but the tls option is set`);
     return path === undefined ? `${isTls ? "https" : "http"}://${authority}` : `${isTls ? "unixs" : "unix"}:${path}`;
   } catch (error) {
     throw invalidArgument("endpoints", messageOf(error));
@@ -182,9 +183,9 @@ function checkedTls(tls: ConnectTlsOptions): ConnectTlsOptions {
   checkOptions(tls, KNOWN_TLS, "tls");
   const { ca, cert, key, serverName, rejectUnauthorized = true } = tls;
   checkFlag(rejectUnauthorized, "tls.rejectUnauthorized");
-  if ((cert === undefined) !== (key === undefined)) throw invalidArgument("tls", "cert and key must be given together");
+  if ((cert === undefined) !== (key === undefined)) throw invalidArgument("tls", "cert and key must be specified together");
   if (serverName !== undefined && (typeof serverName !== "string" || serverName === ""))
-    throw invalidArgument("tls.serverName", `it must be a host name, not ${describeValue(serverName)}`);
+    throw invalidArgument("tls.serverName", `must be a host name, got ${describeValue(serverName)}`);
   return { ca, cert, key, serverName, rejectUnauthorized };
 }
 
@@ -197,13 +198,10 @@ function checkedAuth(auth: ConnectAuthOptions): ConnectAuthOptions {
     const isAlone = username === undefined && password === undefined;
     if (isAlone && (isToken(token) || typeof token === "function")) return { token: token as string | (() => string) };
   }
-  throw invalidArgument(
-    "auth",
-    `it must be { username, password }, or { token } with ${TOKEN_FORM} or a function that returns it`,
-  );
+  throw invalidArgument("auth", `must be { username, password }, or { token } with ${TOKEN_FORM} or a function that returns one`);
 }
 
-export const TOKEN_FORM: string = `1 to ${TOKEN_LENGTH_MAX} characters of printable ASCII`;
+export const TOKEN_FORM: string = `1 to ${TOKEN_LENGTH_MAX} printable ASCII characters`;
 
 /** Returns whether a server could accept the value as a token, with or without the prefix "Bearer ". */
 export function isToken(token: unknown): token is string {

@@ -37,7 +37,7 @@ export function openOwnLink(open: (listener: CallStreamListener) => CallStream, 
   return new Promise((resolve, reject) => {
     const link: OwnLink = new OwnLink(open, options, () => resolve(link));
     link.listen({ onAnswer: () => {}, onEnd: reject });
-    options.signal.addEventListener("abort", () => link.onEnd(noEndpoint("the attempt was given up")));
+    options.signal.addEventListener("abort", () => link.onEnd(noEndpoint("connection attempt was aborted")));
   });
 }
 
@@ -75,7 +75,7 @@ class OwnLink implements MemberLink, CallStreamListener {
     const { messageBytesMax } = this.limits;
     if (bytes + REQUEST_HEAD_BYTES <= messageBytesMax) return this.#stream.send(request);
     // Fail locally, because the server would terminate the whole stream.
-    const error = toWire(invalidArgument("request", `the server takes at most ${messageBytesMax} bytes at once`));
+    const error = toWire(invalidArgument("request", `exceeds the server's maximum message size of ${messageBytesMax} bytes`));
     queueMicrotask(() => this.#output.answer({ kind: "failed", call: id!, error }));
   }
 
@@ -101,7 +101,7 @@ class OwnLink implements MemberLink, CallStreamListener {
         this.#onGreeted();
       } else if (answer.kind !== "pong") this.#output.answer(answer);
     } catch (error) {
-      this.onEnd(noEndpoint(`the member's answer makes no sense: ${messageOf(error)}`, error));
+      this.onEnd(noEndpoint(`invalid response from member: ${messageOf(error)}`, error));
     }
   }
 
@@ -118,7 +118,7 @@ function checkedStatus(status: NodeStatus): NodeStatus {
     state.kind === "failed" ||
     (state.kind === "full" && typeof state.error.message !== "string")
   )
-    throw new TypeError("its state is not that of a member that serves");
+    throw new TypeError("member is not in a serving state");
   demandAll("string", [status.memberId, status.clusterId, status.role, status.leader ?? ""]);
   demandAll("number", [status.term, members.index, members.featureLevel]);
   demandAll("boolean", [status.ready]);
@@ -130,7 +130,7 @@ function checkedStatus(status: NodeStatus): NodeStatus {
 }
 
 function demandAll(type: "string" | "number" | "boolean", values: readonly unknown[]): void {
-  if (!values.every((value) => typeof value === type)) throw new TypeError(`a field is no ${type}`);
+  if (!values.every((value) => typeof value === type)) throw new TypeError(`expected a field of type ${type}`);
 }
 
 function waitMsOf({ timeoutMs }: { readonly timeoutMs: number }): number {

@@ -103,7 +103,7 @@ export class Renewals implements RenewalThreadEvents {
   onGone(reason: string): void {
     this.#options.log({
       level: "error",
-      message: "the thread that renews leases has ended: this thread renews them",
+      message: "lease renewal thread exited; renewing on the calling thread",
       fields: { reason },
     });
     if (this.#isHandedOver) for (const keep of this.#kept.values()) this.#keeper.keep(keep);

@@ -60,7 +60,7 @@ const KINDS: readonly (readonly [string, Begin])[] = [
     },
   ],
   [
-    "a bidirectional call without an answer",
+    "silent bidi",
     (client, options) => {
       const call = client.stream(Ignore, options);
       call.send(MESSAGE);

@@ -68,7 +68,7 @@ test("a client that never finishes reading delays server shutdown only until the
 });
 
 for (const answers of [false, true]) {
-  const what = answers ? "answers the ping and never closes its side" : "never answers";
+  const what = answers ? "acknowledges the ping but never closes its side" : "never responds";
   test(`an idle client that ${what} delays server shutdown by at most a second`, async (context) => {
     const { server } = await startServer(context);
     const socket = new SlowSocket();

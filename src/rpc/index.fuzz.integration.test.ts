@@ -138,7 +138,7 @@ async function play(random: (max: number) => number, peer: RawPeer, bytes: Buffe
 
 for (const [name, make] of [
   [
-    "random bytes behind the preface",
+    "random bytes after the preface",
     (random: (max: number) => number) =>
       Buffer.concat([CLIENT_PREFACE, frame(FrameType.settings, 0, 0), randomBytes(random, random(2000))]),
   ],
@@ -153,7 +153,7 @@ for (const [name, make] of [
       ]),
   ],
   [
-    "damaged traffic",
+    "corrupted traffic",
     (random: (max: number) => number, peer: RawPeer) =>
       damage(random, goodTraffic(peer), random(3) === 0 ? 0 : CLIENT_PREFACE.length),
   ],

@@ -44,7 +44,7 @@ const FLOODS: Readonly<Record<string, (peer: RawPeer, id: number) => Buffer>> = 
 };
 
 for (const [name, requestOf] of Object.entries(FLOODS)) {
-  test(`unauthenticated ${name} are evicted, while users keep their streams and can log in`, SOON, async (context) => {
+  test(`unauthenticated ${name} are evicted, while users keep their streams and can authenticate`, SOON, async (context) => {
     const { address, client } = await startWithUsers(context);
     const watch = client.stream("etcdserverpb.Watch", "Watch", { headers: ["token", await logIn(client, "ann")] });
     const responses = watch[Symbol.asyncIterator]();
@@ -75,7 +75,7 @@ test("a burst of unauthenticated requests is read a few at a time, so another cl
   probe.send(...check(probe, 1));
   await probe.next(({ type }) => type === FrameType.headers);
   const served = (): number => flood.frames.filter(({ type }) => type === FrameType.headers).length;
-  assert.ok(served() < 100, `${served()} requests of the burst came first`);
+  assert.ok(served() < 100, `${served()} requests of the burst were served first`);
   await until(() => served() === 900, 60_000);
 });
 

@@ -108,7 +108,7 @@ export class RequestAdmission implements AdmissionControl {
   }
 }
 
-const CANCELLED = new RpcError(GrpcStatus.CANCELLED, "the request was cancelled");
+const CANCELLED = new RpcError(GrpcStatus.CANCELLED, "request cancelled");
 
 function tooLarge(): RpcError {
   const message = `etcdserver: a request without credentials is limited to ${OPEN_BYTES_MAX} bytes`;

@@ -10,19 +10,22 @@ import { parseEndpoint } from "../rpc/grpc/address.ts";
 
 /** Throws INVALID_ARGUMENT. */
 export function checkAdvertised(urls: readonly string[]): void {
-  if (!Array.isArray(urls)) throw invalidArgument("advertise", `it must be an array of URLs, not ${describeValue(urls)}`);
-  if (urls.length > CLIENT_ADDRESSES_MAX) throw invalidArgument("advertise", `it must have at most ${CLIENT_ADDRESSES_MAX} URLs`);
+  if (!Array.isArray(urls)) throw invalidArgument("advertise", `must be an array of URLs, got ${describeValue(urls)}`);
+  if (urls.length > CLIENT_ADDRESSES_MAX) throw invalidArgument("advertise", `must have at most ${CLIENT_ADDRESSES_MAX} URLs`);
   for (const url of urls) {
-    if (!URL.canParse(url)) throw invalidArgument("advertise", `each must be a URL, not ${JSON.stringify(url)}`);
+    if (!URL.canParse(url)) throw invalidArgument("advertise", `each entry must be a URL, got ${JSON.stringify(url)}`);
     if (!isClientAddress(url)) {
       const shown = JSON.stringify(String(url).slice(0, CLIENT_ADDRESS_BYTES_MAX));
-      throw invalidArgument("advertise", `a URL must have at most ${CLIENT_ADDRESS_BYTES_MAX} bytes and no blanks: ${shown}`);
+      throw invalidArgument(
+        "advertise",
+        `a URL must be at most ${CLIENT_ADDRESS_BYTES_MAX} bytes and contain no whitespace: ${shown}`,
+      );
     }
     try {
       // etcd accepts port 0, which scripts use along with an ephemeral listener.
       parseEndpoint(url.replace(/:0$/, ":1"), false);
     } catch (error) {
-      throw invalidArgument("advertise", `clients could not dial it: ${messageOf(error)}`);
+      throw invalidArgument("advertise", `not a dialable endpoint: ${messageOf(error)}`);
     }
   }
 }

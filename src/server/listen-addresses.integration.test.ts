@@ -13,7 +13,7 @@ import { parsePlace } from "./listen-addresses.ts";
 import { serve } from "./serve.ts";
 import { bytes, startServed, WireClient } from "./test/wire.ts";
 
-const skip = process.platform === "win32" ? "sockets in the file system are not served here" : false;
+const skip = process.platform === "win32" ? "Unix sockets are not supported on Windows" : false;
 
 async function directoryOf(context: TestContext): Promise<string> {
   const directory = await mkdtemp(path.join(tmpdir(), "d-engine-unix-"));

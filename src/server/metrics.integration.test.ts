@@ -71,11 +71,7 @@ void test("metrics have etcd's names and types, and correct values", async (cont
   const put = '{grpc_type="unary",grpc_service="etcdserverpb.KV",grpc_method="Put"';
   assert.equal(read("grpc_server_started_total", `${put}}`), 20);
   assert.equal(read("grpc_server_handled_total", `${put},grpc_code="OK"}`), 20);
-  assert.equal(
-    read("grpc_server_handled_total", `${put},grpc_code="Unavailable"}`),
-    0,
-    "the counters of failures must begin at 0",
-  );
+  assert.equal(read("grpc_server_handled_total", `${put},grpc_code="Unavailable"}`), 0, "failure counters must start at 0");
   assert.equal(read("grpc_server_handling_seconds_count", `${put}}`), 20);
   const tookSeconds = read("grpc_server_handling_seconds_sum", `${put}}`);
   assert.ok(tookSeconds > 0 && tookSeconds < (performance.now() - began) / 1e3, `${tookSeconds} s`);
@@ -97,7 +93,7 @@ void test("every etcd metric exists here, or docs/compatibility.md explains why 
     "alerts and dashboards must find their metrics",
   );
   const all = METRICS_ROWS.flatMap(({ names }) => names);
-  assert.equal(new Set(all).size, all.length, "each name must be there only once");
+  assert.equal(new Set(all).size, all.length, "each name must be listed only once");
 
   const lines = METRICS_ROWS.map(
     ({ names, instead }) => `| ${names.map((name) => `\`${name}\``).join(", ")} | ${instead ?? "the same"} |`,

@@ -16,7 +16,7 @@ import { until } from "../host/test/until.ts";
 import { compiledPath } from "../../test/support/paths.ts";
 
 const FILES_MAX = 256;
-const skip = process.platform === "win32" ? "there is no ulimit" : false;
+const skip = process.platform === "win32" ? "Windows has no ulimit" : false;
 
 /** Starts the application and stops it when the test ends. */
 async function start(context: TestContext): Promise<{ readonly address: string; ask(order: string): Promise<string> }> {
@@ -35,7 +35,7 @@ async function start(context: TestContext): Promise<{ readonly address: string; 
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
   const next = async (): Promise<string> => {
     const { value, done } = await lines.next();
-    assert.ok(done !== true, "the application has ended");
+    assert.ok(done !== true, "the application exited");
     return value;
   };
   const ask = (order: string): Promise<string> => {
@@ -57,7 +57,7 @@ test("idle connections do not use up the descriptors that the node needs", { ski
   context.after(() => sockets.forEach((socket) => socket.destroy()));
   while (closed.size < FILES_MAX) await setTimeout(20);
   assert.equal(await ask("fill"), "ready ");
-  assert.ok(closed.size < sockets.length - FILES_MAX / 2, `${closed.size} of ${sockets.length} were refused`);
+  assert.ok(closed.size < sockets.length - FILES_MAX / 2, `${closed.size} of ${sockets.length} connections were rejected`);
   // Closing connections frees descriptors.
   for (const socket of sockets) socket.destroy();
   let response: Response | undefined;

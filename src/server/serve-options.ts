@@ -220,18 +220,17 @@ export function resolveServeOptions(options: ServeOptions): ResolvedServeOptions
   checkOptions(options, KNOWN, "options");
   const { listen = "127.0.0.1:2379", advertise, tls, insecure, http = true } = options;
   if (typeof listen !== "string" && !Array.isArray(listen))
-    throw invalidArgument("listen", `it must be an address or an array of addresses, not ${describeValue(listen)}`);
+    throw invalidArgument("listen", `must be an address or an array of addresses, got ${describeValue(listen)}`);
   const texts: readonly string[] = typeof listen === "string" ? [listen] : listen;
   if (texts.length === 0 || texts.length > LISTENERS_MAX)
-    throw invalidArgument("listen", `it must have 1 to ${LISTENERS_MAX} addresses`);
+    throw invalidArgument("listen", `must have 1 to ${LISTENERS_MAX} addresses`);
   const addresses = texts.map((text) => {
     const place = typeof text === "string" ? parsePlace(text, tls !== undefined) : undefined;
-    if (place === undefined)
-      throw invalidArgument("listen", `it must be "host:port" or "unix:PATH", not ${JSON.stringify(text)}`);
+    if (place === undefined) throw invalidArgument("listen", `must be "host:port" or "unix:PATH", got ${JSON.stringify(text)}`);
     if (!place.isSecure && insecure !== true && !isLocal(place)) {
-      throw invalidArgument("listen", `${text} can be reached from other machines, so it needs tls or insecure: true`);
+      throw invalidArgument("listen", `${text} is reachable from other machines; set tls, or insecure: true to allow plaintext`);
     }
-    if (place.isSecure && tls === undefined) throw invalidArgument("listen", `${text} needs tls`);
+    if (place.isSecure && tls === undefined) throw invalidArgument("listen", `${text} requires tls`);
     return place;
   });
   checkAdvertised(advertise ?? []);
@@ -277,14 +276,14 @@ function resolveTls(tls: ServerTlsOptions): ClientCertificate {
     maxVersion,
   } = tls;
   if (requireClientCert && ca === undefined)
-    throw invalidArgument("tls.ca", "requireClientCert needs it, to know which certificates to accept");
+    throw invalidArgument("tls.ca", "required with requireClientCert, to verify client certificates");
   if (crl !== undefined && ca === undefined)
-    throw invalidArgument("tls.ca", "crl needs it, to know whose certificates are revoked");
+    throw invalidArgument("tls.ca", "required with crl, to identify the issuer of revoked certificates");
   checkCertNames(certNames, "tls.certNames");
   checkCertNames(certHosts, "tls.certHosts");
   checkCertUris(certUris, "tls.certUris");
   if ((certNames ?? certHosts ?? certUris) !== undefined && !requireClientCert)
-    throw invalidArgument("tls.requireClientCert", "it must be true if certNames, certHosts or certUris are given");
+    throw invalidArgument("tls.requireClientCert", "must be true if certNames, certHosts or certUris is set");
   // Clients may trust any CA and use any name, so neither is checked here.
   const source: CertificateSource = {
     option: "tls",
@@ -320,6 +319,6 @@ function defaultFrontEnds(): number {
 function count(value: number | undefined, argument: string, otherwise: number, max: number): number {
   if (value === undefined) return otherwise;
   if (!Number.isInteger(value) || value < 1 || value > max)
-    throw invalidArgument(argument, `it must be an integer from 1 to ${max}`);
+    throw invalidArgument(argument, `must be an integer from 1 to ${max}`);
   return value;
 }

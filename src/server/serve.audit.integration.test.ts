@@ -17,7 +17,7 @@ import { bytes, startServed, WireClient } from "./test/wire.ts";
 
 const [KV, AUTH] = ["etcdserverpb.KV", "etcdserverpb.Auth"] as const;
 const SOON = { timeout: 60_000 };
-const LINUX = { ...SOON, skip: process.platform === "linux" ? false : "it needs /dev/full" };
+const LINUX = { ...SOON, skip: process.platform === "linux" ? false : "requires /dev/full" };
 
 /** Returns each line as "user@address operation keys about revision outcome". */
 function linesOf(text: string): readonly string[] {

@@ -34,7 +34,7 @@ function withJunk(s: Scene, withoutToken: string): string {
 }
 
 void describe("users and roles work as in etcd", { concurrency: true }, () => {
-  scene("Each call gives each kind of user the answer of the table", async (start) => {
+  scene("Each call gives each kind of user the response listed in the table", async (start) => {
     const s = await start();
     await prepareTable(s);
     s.tokens.set("junk", "junk");
@@ -64,7 +64,7 @@ void describe("users and roles work as in etcd", { concurrency: true }, () => {
     }
   });
 
-  scene("Accounts are managed with etcd's rules and texts", async (start) => {
+  scene("Users and roles are managed with etcd's rules and error messages", async (start) => {
     const s = await start();
     await turningOn(s);
     await users(s);
@@ -72,7 +72,7 @@ void describe("users and roles work as in etcd", { concurrency: true }, () => {
     await keepingRoot(s);
   });
 
-  scene("Permissions, leases, locks and streams are judged by their keys", async (start) => {
+  scene("Ranges, leases, locks and streams are authorized by their keys", async (start) => {
     const s = await start();
     await s.enable();
     await intervals(s);
@@ -87,7 +87,7 @@ async function turningOn(s: Scene): Promise<void> {
     const status = await s.must(call("Auth.AuthStatus"));
     return [status.authRevision, status.header!.revision];
   };
-  s.check("the first revisions of accounts and data", await revisions(), [1, 1]);
+  s.check("the initial auth and data revisions", await revisions(), [1, 1]);
   await s.expect("nobody", call("Auth.AuthDisable"), OK);
   await s.expect("nobody", logIn("root", "p"), failed("authentication is not enabled"));
   await s.expect("nobody", call("Auth.AuthEnable"), failed("root user does not exist"));
@@ -270,7 +270,7 @@ async function recipes(s: Scene): Promise<void> {
   await s.put("lk/data");
   await s.expect("both", call("Lock.Unlock", { key: bytes("lk/data") }), OK);
   const { count } = await s.must(call("KV.Range", keys("lk/data")));
-  s.check("a key that is no lock's, after Unlock", count, s.differs("Unlock deletes only lock keys", { etcd: 0, ours: 1 }));
+  s.check("a non-lock key after Unlock", count, s.differs("Unlock deletes only lock keys", { etcd: 0, ours: 1 }));
 }
 
 async function streams(s: Scene): Promise<void> {
@@ -284,7 +284,7 @@ async function streams(s: Scene): Promise<void> {
     watches.send({ create_request: { ...keys(key), watch_id: idOf(id) } });
   await until(() => watches.messages.length === 3);
   s.check(
-    "a stream goes on after a refusal",
+    "a stream continues after a denial",
     watches.messages.map(({ canceled }) => canceled),
     [false, true, false],
   );
@@ -297,7 +297,7 @@ async function streams(s: Scene): Promise<void> {
   const told = watches.messages
     .slice(3)
     .map((one) => [one.watch_id, one.events.length, one.canceled && `in band: ${one.cancel_reason}`]);
-  s.check("only the watch that has lost its right ends", told, [
+  s.check("only the watch whose permission was revoked ends", told, [
     [idOf(1), 0, inBand(DENIED)],
     [idOf(3), 1, false],
   ]);

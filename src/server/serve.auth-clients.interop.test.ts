@@ -40,7 +40,7 @@ void describe("real clients authenticate", { concurrency: 4 }, () => {
     ["etcd3 in Python", "ETCD_PYTHON", [ETCD_PYTHON, PYTHON_CLIENT]],
   ] as const) {
     scene(
-      `A program logs in with ${name}`,
+      `A program authenticates with ${name}`,
       async (start, context) => {
         const s = await startWithApp(start);
         const environment = s.isOurs ? {} : { IS_REAL_ETCD: "1" };
@@ -51,7 +51,7 @@ void describe("real clients authenticate", { concurrency: 4 }, () => {
     );
   }
 
-  scene("A program logs in with etcd3 of npm", async (start, context) => {
+  scene("A program authenticates with etcd3 from npm", async (start, context) => {
     const s = await startWithApp(start);
     const logIn = (password: string): Etcd3 => {
       const client = new Etcd3({ hosts: `http://${s.address}`, auth: { username: "app", password } });
@@ -77,7 +77,7 @@ void describe("real clients authenticate", { concurrency: 4 }, () => {
   });
 
   scene(
-    "etcdctl manages users, and logs in",
+    "etcdctl manages users and authenticates",
     async (start, context) => {
       const s = await start();
       const run = async (line: string, expected: string | RegExp): Promise<void> => {

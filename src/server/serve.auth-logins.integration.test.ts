@@ -59,15 +59,15 @@ async function restart(s: Scene): Promise<void> {
 }
 
 void describe("authentication works as in etcd", { concurrency: true }, () => {
-  scene("A token is taken from the same headers", async (start) => {
+  scene("A token is read from the same headers", async (start) => {
     const s = await startWithUser(start);
     await grpcHeaders(s, s.tokens.get("u")!);
     await gatewayHeaders(s, s.tokens.get("u")!);
   });
 
-  scene("A simple token ends with its password, its user, or auth itself", async (start) => {
+  scene("A simple token is invalidated by a password change, user deletion or disabling auth", async (start) => {
     const s = await startWithUser(start);
-    s.check("the form of a token", /^[A-Za-z]{16}\.\d+$/.test(s.tokens.get("u")!), true);
+    s.check("the token format", /^[A-Za-z]{16}\.\d+$/.test(s.tokens.get("u")!), true);
     await s.expect("u", call("KV.Range", keys("b")), DENIED);
     await s.must(grant("u", [READ, "b"]));
     await s.expect("u", call("KV.Range", keys("b")), OK);
@@ -84,7 +84,7 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
     await s.expect("root", READ_A, BAD_TOKEN);
   });
 
-  scene("A simple token lives while it is used, and a watch outlives it", async (start) => {
+  scene("A simple token stays valid while it is used, and a watch outlives it", async (start) => {
     const s = await startWithUser(start, ["--auth-token-ttl", String(TTL_SECONDS)]);
     const watch = await s.ask("u", WATCH_A);
     await outlive(() => s.expect("root", READ_A, OK));
@@ -94,7 +94,7 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
     s.check("the events of the watch", watch.messages[1]!.events.length, 1);
   });
 
-  scene("A signed token ends at its time, even if it is used", async (start, context) => {
+  scene("A signed token expires on time, even if it is used", async (start, context) => {
     const s = await startWithUser(start, signedTokens(context, TTL_SECONDS));
     await s.expect("u", READ_A, OK);
     const watch = await s.ask("u", WATCH_A);
@@ -106,7 +106,7 @@ void describe("authentication works as in etcd", { concurrency: true }, () => {
     s.check("the events of the watch", watch.messages[1]!.events.length, 1);
   });
 
-  scene("A signed token survives a restart, and ends with its password or its user", async (start, context) => {
+  scene("A signed token survives a restart, but not a password change or user deletion", async (start, context) => {
     const s = await startWithUser(start, signedTokens(context, 600));
     const [head, claims] = s.tokens
       .get("u")!
@@ -225,7 +225,7 @@ async function gatewayHeaders(s: Scene, token: string): Promise<void> {
     s.check(`the gateway with ${JSON.stringify(headers)}`, `${httpStatus} ${outcome}`, expected);
   }
   const denied = await s.ways.gateway(call("KV.Range", keys("z")), ["Authorization", token]);
-  s.check("a call without the right", [denied.httpStatus, denied.outcome], [403, DENIED]);
+  s.check("a call without permission", [denied.httpStatus, denied.outcome], [403, DENIED]);
   const watch = await s.ways.gateway(WATCH_A);
   s.check("a watch without a token", [watch.httpStatus, watch.outcome], [200, inBand(NO_USER)]);
   const renewal = await s.ways.gateway(call("Lease.LeaseKeepAlive", { ID: idOf(1) }));

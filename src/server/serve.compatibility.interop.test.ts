@@ -54,7 +54,7 @@ void test("the matrix in docs/compatibility.md matches a comparison with etcd", 
   }
   assert.deepEqual(failures, []);
   const unasked = [...found].filter(([name, rows]) => rows.length === 0 && /^etcdserverpb|^v3|^grpc\.health/.test(name));
-  assert.deepEqual(unasked, [], "every RPC of etcd must be asked");
+  assert.deepEqual(unasked, [], "every etcd RPC must have a row");
   const lines = [...found].flatMap(([name, rows]) =>
     rows.map((one, i) => `| ${i === 0 ? name.replace(/^.*\.(?=.*\.)/, "") : ""} | ${one} |`),
   );
@@ -68,7 +68,7 @@ void test("the matrix in docs/compatibility.md matches a comparison with etcd", 
     );
   else if (HAS_ETCD) assert.equal(written, matrix);
   else assert.deepEqual(unimplemented(written), unimplemented(matrix));
-  if (!HAS_ETCD) context.diagnostic("there is no etcd 3.4 on this machine, so only the services were checked");
+  if (!HAS_ETCD) context.diagnostic("etcd 3.4 is not installed, so only the services were checked");
 });
 
 function unimplemented(matrix: string): string[] {

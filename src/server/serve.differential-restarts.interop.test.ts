@@ -21,15 +21,15 @@ import { bytes, isInstalled, WireClient } from "./test/wire.ts";
 import { listenTo } from "../rpc/test/streams.ts";
 import { until } from "../host/test/until.ts";
 
-const SKIP = isInstalled("etcd") ? false : "there is no etcd on this machine";
+const SKIP = isInstalled("etcd") ? false : "etcd is not installed";
 const SEED = Number(process.env["DIFFERENTIAL_SEED"] ?? 1);
 const SEEDS = Number(process.env["DIFFERENTIAL_PROCESS_SEEDS"] ?? 1);
 const STEPS = Number(process.env["DIFFERENTIAL_PROCESS_STEPS"] ?? 120);
 const SHRINK_MS_MAX = Number(process.env["DIFFERENTIAL_SHRINK_MS"] ?? 60_000);
 
 const KINDS: readonly (readonly [what: string, members: number])[] = [
-  ["one server that is stopped, killed and started again", 1],
-  ["three members that lead in turn, are stopped, killed and started again", 3],
+  ["one server that is stopped, killed and restarted", 1],
+  ["three members that change leaders and are stopped, killed and restarted", 3],
 ];
 
 for (const [what, members] of KINDS) {

@@ -136,8 +136,8 @@ const FAULTS: Readonly<Record<string, (method: string, outcome: unknown) => unkn
     const { count } = outcome as { count?: string };
     return method === "Range" && count !== undefined ? { ...(outcome as object), count: String(Number(count) - 1) } : outcome;
   },
-  "an error with another text": (_, outcome) => (typeof outcome === "string" ? `${outcome}.` : outcome),
-  "no more": (method, outcome) => (method === "Range" ? { ...(outcome as object), more: undefined } : outcome),
+  "a different error message": (_, outcome) => (typeof outcome === "string" ? `${outcome}.` : outcome),
+  "a missing `more` flag": (method, outcome) => (method === "Range" ? { ...(outcome as object), more: undefined } : outcome),
 };
 
 for (const [what, fault] of Object.entries(FAULTS)) {

@@ -34,8 +34,7 @@ function knownFailures(): readonly string[] {
 }
 
 for (const [folder, wanted] of Object.entries(WANTED)) {
-  const skip =
-    (MODULE === undefined || NEWEST_ETCDCTL === undefined) && "ETCD_AUTH_TESTS and NEWEST_ETCDCTL name no tests and no etcdctl";
+  const skip = (MODULE === undefined || NEWEST_ETCDCTL === undefined) && "ETCD_AUTH_TESTS or NEWEST_ETCDCTL is not set";
   void test(`etcd's own tests pass: ${folder}`, { skip, timeout: MINUTES * 60_000 }, async (context) => {
     const programs = temporaryDirectory(context);
     writeFileSync(path.join(programs, "etcd"), SCRIPT, { mode: 0o755 });
@@ -54,9 +53,7 @@ for (const [folder, wanted] of Object.entries(WANTED)) {
     const tests = new Program(context, flags, { command: [path.join(MODULE!, folder, "auth-tests")], cwd });
     const code = await tests.ended;
     const named = (result: string): string[] => tests.stdout.match(new RegExp(`(?<=^--- ${result}: )\\S+`, "gm")) ?? [];
-    context.diagnostic(
-      `${named("PASS").length} of etcd's tests have passed, and ${named("SKIP").length} have skipped themselves`,
-    );
+    context.diagnostic(`etcd tests: ${named("PASS").length} passed, ${named("SKIP").length} skipped`);
     assert.deepEqual([code, named("FAIL")], [0, []], tests.stdout.slice(-20_000));
     // A pattern may match tests of only one package.
     if (PATTERN === undefined) assert.notEqual(named("PASS").length, 0);

@@ -10,7 +10,7 @@ import { isInstalled, startServed, type Ending } from "./test/wire.ts";
 
 const SERVERS: readonly (readonly [name: string, start: (context: Ending) => Promise<string>, skip: string | false])[] = [
   ["us", async (context) => (await startServed(context)).address, false],
-  ["etcd", startEtcd, isInstalled("etcd") ? false : "there is no etcd on this machine"],
+  ["etcd", startEtcd, isInstalled("etcd") ? false : "etcd is not installed"],
 ];
 
 // The client leaves its lease timers running, which would keep this process alive after everything

@@ -13,7 +13,7 @@ import { etcdctl } from "./test/etcdctl.ts";
 import { isInstalled } from "./test/wire.ts";
 import { CLI } from "../../test/support/paths.ts";
 
-const SKIP = isInstalled("etcdctl") ? false : "there is no etcdctl on this machine";
+const SKIP = isInstalled("etcdctl") ? false : "etcdctl is not installed";
 
 void test("operator commands work against three members of this server", { skip: SKIP, timeout: 90_000 }, async (context) => {
   const directory = await mkdtemp(path.join(tmpdir(), "etcdctl-"));

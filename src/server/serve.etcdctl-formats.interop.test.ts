@@ -12,7 +12,7 @@ import { etcdctl, withoutNames } from "./test/etcdctl.ts";
 import { startEtcd } from "./test/servers.ts";
 import { comparable, isInstalled, startServed } from "./test/wire.ts";
 
-const SKIP = isInstalled("etcdctl") && isInstalled("etcd") ? false : "there is no etcdctl, or no etcd, on this machine";
+const SKIP = isInstalled("etcdctl") && isInstalled("etcd") ? false : "etcdctl or etcd is not installed";
 
 const STEPS: readonly { readonly args: readonly string[]; readonly input?: string }[] = [
   { args: ["put", "a", "1"] },

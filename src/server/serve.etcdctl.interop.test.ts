@@ -6,7 +6,7 @@ import { comparable, etcdctl, type Outcome } from "./test/etcdctl.ts";
 import { startEtcd } from "./test/servers.ts";
 import { isInstalled, startServed } from "./test/wire.ts";
 
-const SKIP = isInstalled("etcdctl") ? false : "there is no etcdctl on this machine";
+const SKIP = isInstalled("etcdctl") ? false : "etcdctl is not installed";
 const HAS_ETCD = isInstalled("etcd");
 
 const KEPT_LEASE = "694d7f2c1a3b5e09";
@@ -201,7 +201,7 @@ const NEWEST = process.env["NEWEST_ETCDCTL"];
 
 void test(
   "the latest etcdctl prints a new server's status and members in every format",
-  { skip: NEWEST === undefined && "NEWEST_ETCDCTL names no program" },
+  { skip: NEWEST === undefined && "NEWEST_ETCDCTL is not set" },
   async (context: TestContext) => {
     const { address, engine } = await startServed(context);
     const id = engine.memberId.replace(/^0+/, "");

@@ -10,7 +10,7 @@ import { startEtcd } from "./test/servers.ts";
 import { isInstalled, startServed } from "./test/wire.ts";
 
 const PROGRAM = process.env["ETCD_GO_CLIENT"];
-const NO_PROGRAM = PROGRAM === undefined && "ETCD_GO_CLIENT names no program";
+const NO_PROGRAM = PROGRAM === undefined && "ETCD_GO_CLIENT is not set";
 
 async function run(address: string): Promise<readonly [code: unknown, out: string]> {
   const child = spawn(PROGRAM!, [address], { stdio: ["ignore", "pipe", "ignore"] });
@@ -27,7 +27,7 @@ void test("Go programs work as with etcd", { skip: NO_PROGRAM, timeout: 90_000 }
 
 void test(
   "the Go programs' expectations hold for etcd",
-  { skip: NO_PROGRAM || (!isInstalled("etcd") && "there is no etcd on this machine"), timeout: 90_000 },
+  { skip: NO_PROGRAM || (!isInstalled("etcd") && "etcd is not installed"), timeout: 90_000 },
   async (context) => {
     assert.deepEqual(await run(await startEtcd(context)), [0, "ok\n"]);
   },

@@ -45,7 +45,7 @@ for (const { name, file, find, replace, error } of [
     const { file: program, close } = await buildEdited([{ file, find, replace }], "src/server/test/attacked-application.ts");
     try {
       const { code, said } = await runAttacked(program);
-      assert.notEqual(code, 0, "the clients must find the planted bug");
+      assert.notEqual(code, 0, "the clients must detect the mutant");
       assert.match(said, error);
     } finally {
       await close();

@@ -167,7 +167,7 @@ void test("a server can serve both plaintext and TLS, and with TLS accepts any H
 
 const NO_PERMISSION = process.allowedNodeEnvironmentFlags.has("--allow-net")
   ? false
-  : "this Node.js has no permission for the network";
+  : "this Node.js version has no --allow-net flag";
 
 void test("if Node.js denies network access, serve() rejects and the process keeps running", { skip: NO_PERMISSION }, () => {
   const application = `
@@ -199,7 +199,7 @@ void test("The error about a forbidden network names --allow-net, which lets ser
   assert.equal(outputWith("--allow-net"), "served\n");
 });
 
-const NO_OPENSSL = spawnSync("openssl", ["version"]).error === undefined ? false : "there is no openssl on this machine";
+const NO_OPENSSL = spawnSync("openssl", ["version"]).error === undefined ? false : "openssl is not installed";
 
 void test(
   "new connections get renewed certificates, and invalid ones are rejected in favor of the old",

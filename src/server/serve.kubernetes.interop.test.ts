@@ -25,7 +25,7 @@ const LEFT_OUT: readonly string[] = [
 
 void test(
   "Kubernetes' own storage tests pass",
-  { skip: PROGRAM === undefined && "KUBERNETES_STORAGE_TESTS names no program", timeout: 540_000 },
+  { skip: PROGRAM === undefined && "KUBERNETES_STORAGE_TESTS is not set", timeout: 540_000 },
   async () => {
     const child = spawn(PROGRAM!, ["-test.timeout=8m", `-test.skip=${LEFT_OUT.join("|")}`], {
       cwd: path.dirname(PROGRAM!),

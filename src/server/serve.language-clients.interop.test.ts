@@ -28,7 +28,7 @@ const {
 const RUST_CLIENT = process.env["D_ENGINE_RUST_CLIENT"];
 const PYTHON_CLIENT = repoPath("test/interop/peers/python/client.py");
 const PATRONI_MEMBERS = repoPath("test/interop/peers/python/patroni_members.py");
-const NO_ETCD = !isInstalled("etcd") && "there is no etcd on this machine";
+const NO_ETCD = !isInstalled("etcd") && "etcd is not installed";
 
 interface Program {
   readonly name: string;
@@ -41,24 +41,24 @@ interface Program {
 const PROGRAMS: readonly Program[] = [
   {
     name: "etcd3 and grpcio in Python",
-    skip: python === undefined && "ETCD_PYTHON names no interpreter",
+    skip: python === undefined && "ETCD_PYTHON is not set",
     command: [python ?? "", PYTHON_CLIENT],
   },
   {
     name: "etcd3-py in Python, through the gateway",
-    skip: (python === undefined || gateway === undefined) && "ETCD_PYTHON and ETCD_PYTHON_GATEWAY name no interpreter and folder",
+    skip: (python === undefined || gateway === undefined) && "ETCD_PYTHON or ETCD_PYTHON_GATEWAY is not set",
     command: [python ?? "", PYTHON_CLIENT, "gateway"],
     environment: { PYTHONPATH: gateway ?? "" },
   },
   {
     name: "Patroni, through the gateway",
-    skip: (python === undefined || patroni === undefined) && "ETCD_PYTHON and ETCD_PYTHON_PATRONI name no interpreter and folder",
+    skip: (python === undefined || patroni === undefined) && "ETCD_PYTHON or ETCD_PYTHON_PATRONI is not set",
     command: [python ?? "", PATRONI_MEMBERS],
     environment: { PYTHONPATH: patroni ?? "" },
   },
   {
     name: "jetcd in Java",
-    skip: classPath === undefined && "ETCD_JAVA_CLASS_PATH names no classes",
+    skip: classPath === undefined && "ETCD_JAVA_CLASS_PATH is not set",
     command: ["java", "-cp", classPath ?? "", "JetcdClient"],
   },
 ];
@@ -95,7 +95,7 @@ void describe("clients in other languages", { concurrency: true }, () => {
     );
   }
 
-  const skip = RUST_CLIENT === undefined && "D_ENGINE_RUST_CLIENT names no program";
+  const skip = RUST_CLIENT === undefined && "D_ENGINE_RUST_CLIENT is not set";
   void test("Rust programs that use d-engine's own client get its guarantees", { skip, timeout: 60_000 }, async (context) => {
     const { address } = await startServed(context);
     assert.deepEqual(await run({ command: [RUST_CLIENT!] }, address), [0, "ok\n"]);

@@ -21,7 +21,10 @@ const RIVALS = [
   ...(classPath === undefined ? [] : [{ letter: "j", program: "java", args: ["-cp", classPath, "JetcdClient"] }]),
   ...(python === undefined ? [] : [{ letter: "p", program: python, args: [PYTHON_CLIENT] }]),
 ];
-const options = { skip: RIVALS.length === 0 && "no client in Go, Java or Python is named", timeout: 120_000 };
+const options = {
+  skip: RIVALS.length === 0 && "none of ETCD_GO_CLIENT, ETCD_JAVA_CLASS_PATH and ETCD_PYTHON is set",
+  timeout: 120_000,
+};
 
 void test("Go, Java, Python and the engine are mutually exclusive on a lock and an election", options, async (context) => {
   const { engine, address } = await startServed(context);
@@ -53,6 +56,6 @@ void test("Go, Java, Python and the engine are mutually exclusive on a lock and 
     const turns = (await engine.get(`${name}-turns`))!.text();
     context.diagnostic(`${name}: ${turns}`);
     assert.equal(turns.split("").toSorted().join(""), expected.join(""));
-    assert.ok(turns.indexOf("n") >= RIVALS.length, "the engine has waited for all who were in the queue");
+    assert.ok(turns.indexOf("n") >= RIVALS.length, "the engine must wait for every contender queued before it");
   }
 });

@@ -37,7 +37,7 @@ for (const megabytes of [0, 1, 20]) {
         }
         const { revision } = await engine.put("a/0", "");
         const { header } = (await list({ ...ALL, revision: past })).at(-1)!;
-        assert.ok(header!.revision >= revision, `${name} of a past revision has the current one`);
+        assert.ok(header!.revision >= revision, `${name} at a past revision must report the current revision`);
       }
     } finally {
       isOver = true;

@@ -64,7 +64,7 @@ void test("Status reports the on-disk size and how much of it is data, even for 
   for (const until = Date.now() + 20_000; ; await setTimeout(50)) {
     const [{ diskBytes }, found] = await Promise.all([status(), fileBytes(dataDir)]);
     if (Math.abs(diskBytes - found) < 4_096) break;
-    assert.ok(Date.now() < until, `Status tells ${diskBytes} bytes, and the files have ${found}`);
+    assert.ok(Date.now() < until, `Status reports ${diskBytes} bytes, but the files total ${found}`);
   }
 });
 

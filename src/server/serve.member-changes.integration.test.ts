@@ -15,7 +15,7 @@ void test("MemberAdd, MemberPromote and MemberRemove validate as etcd does", asy
   const added = { ID: member!.ID, name: "", peerURLs: [url], clientURLs: [], isLearner: false };
   assert.deepEqual(member, added);
   assert.deepEqual(members.map(({ ID }) => ID).toSorted(), [engine.memberId, added.ID].toSorted());
-  assert.deepEqual((await add([url])).member, added, "the request can be repeated");
+  assert.deepEqual((await add([url])).member, added, "MemberAdd must be idempotent");
   await assert.rejects(add([url], true), { code: 9, message: "etcdserver: Peer URLs already exists" });
   for (const urls of [[], ["http://10.0.0.2"]])
     await assert.rejects(add(urls), { code: 3, message: "etcdserver: given member URLs are invalid" });
@@ -38,7 +38,7 @@ void test("MemberUpdate changes a member's peer URLs and rejects invalid ones", 
     client.call(CLUSTER, "MemberUpdate", { ID, peerURLs }).then(({ members }) => members.map((member) => member.peerURLs));
   const two = ["http://10.0.0.1:2380", "http://n1.example:2380"];
   assert.deepEqual(await update(two), [two]);
-  assert.deepEqual(await update(two), [two], "it can be repeated");
+  assert.deepEqual(await update(two), [two], "MemberUpdate must be idempotent");
   const noUrls = [
     [],
     ["10.0.0.1:2380"],

@@ -16,7 +16,7 @@ function run(program: string, args: readonly string[]): Promise<{ readonly code:
 
 void test(
   "etcdctl transfers leadership",
-  { skip: !isInstalled("etcdctl") && "there is no etcdctl on this machine", timeout: 60_000 },
+  { skip: !isInstalled("etcdctl") && "etcdctl is not installed", timeout: 60_000 },
   async (context) => {
     const served = await Served.start(context);
     await Promise.all([...served.engines.values()].map((engine) => served.known(engine)));
@@ -31,7 +31,7 @@ void test(
 
 void test(
   "Go's client discovers all endpoints from any one of them",
-  { skip: GO_PROGRAM === undefined && "ETCD_GO_CLIENT names no program", timeout: 60_000 },
+  { skip: GO_PROGRAM === undefined && "ETCD_GO_CLIENT is not set", timeout: 60_000 },
   async (context) => {
     const served = await Served.start(context);
     await Promise.all([...served.engines.values()].map((engine) => served.known(engine)));

@@ -25,7 +25,7 @@ const CONNECTIONS = 30;
 const CALLS = 8;
 /** Number of connections for attacks that make one call per connection. */
 const MANY_CONNECTIONS = 1_000;
-const skip = process.platform === "linux" ? false : "the system does not say how much memory a process had";
+const skip = process.platform === "linux" ? false : "peak memory usage is only available on Linux";
 
 /** Starts the application and stops it when the test ends. */
 async function start(context: TestContext, dataDir = "memory:"): Promise<{ readonly address: string; peakMb(): number }> {
@@ -275,26 +275,26 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
     `POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2000000\r\n\r\n${" ".repeat(1_999_999)}`,
     { connections: CONNECTIONS * CALLS, calls: 1, answerBytes: 1 },
   ),
-  "answers that nobody reads": askAll("/etcdserverpb.KV/Range", EVERYTHING),
-  "one answer for each of very many connections": askAll("/etcdserverpb.KV/Range", EVERYTHING, {
+  "unread responses": askAll("/etcdserverpb.KV/Range", EVERYTHING),
+  "one response on each of very many connections": askAll("/etcdserverpb.KV/Range", EVERYTHING, {
     connections: MANY_CONNECTIONS,
     calls: 1,
   }),
-  "answers in parts for very many connections": askAll("/etcdserverpb.KV/RangeStream", EVERYTHING, {
+  "streamed responses on very many connections": askAll("/etcdserverpb.KV/RangeStream", EVERYTHING, {
     connections: MANY_CONNECTIONS / 2,
     calls: 1,
   }),
-  "large values, each asked for by itself": askAll("/etcdserverpb.KV/Range", ONE, { connections: 10, calls: 1_000 }),
-  "transactions that read much": askAll("/etcdserverpb.KV/Txn", READ),
-  "transactions that write, and read much": askAll("/etcdserverpb.KV/Txn", [...PUT, ...READ]),
+  "large values, requested individually": askAll("/etcdserverpb.KV/Range", ONE, { connections: 10, calls: 1_000 }),
+  "transactions with large reads": askAll("/etcdserverpb.KV/Txn", READ),
+  "write transactions with large reads": askAll("/etcdserverpb.KV/Txn", [...PUT, ...READ]),
   "transactions that write, each in a batch of its own": askInTurns("/etcdserverpb.KV/Txn", [...PUT, ...READ_SIX]),
   "nested transactions that write": askInTurns("/etcdserverpb.KV/Txn", [...PUT, ...nested(14)]),
-  "transactions over HTTP/1.1 that write, and read much": askHttp1(post("/v3/kv/txn", TXN_JSON), {
+  "write transactions with large reads over HTTP/1.1": askHttp1(post("/v3/kv/txn", TXN_JSON), {
     connections: CONNECTIONS * CALLS,
     calls: 1,
     answerBytes: 1,
   }),
-  "batches of connect() whose every write reads a value": (context, address, seen) => {
+  "connect() batches in which every write reads a value": (context, address, seen) => {
     const key = Uint8Array.of(0x76);
     const batch = new CommandBatch();
     batch.put(key, new Uint8Array(2_900));
@@ -309,11 +309,11 @@ const ATTACKS: Readonly<Record<string, Attack>> = {
   "the keys of a lease": askForLeaseKeys,
   "deletions with all previous values": deleteAll,
   "scans of d-engine's own protocol": askAll("/d_engine.client.RaftClientService/HandleClientScan", [0x12, 1, 0x6b]),
-  "lists over HTTP/1.1, several at once on a connection": askHttp1(get("/kv/?prefix")),
+  "pipelined lists over HTTP/1.1": askHttp1(get("/kv/?prefix")),
   "lists over HTTP/1.1 for very many connections": askHttp1(get("/kv/?prefix"), { connections: MANY_CONNECTIONS, calls: 1 }),
-  "ranges over HTTP/1.1, several at once on a connection": askHttp1(post("/v3/kv/range", ALL_JSON)),
-  "watches from the past over HTTP/1.1": askHttp1(get("/kv/?prefix&watch&revision=2")),
-  "watches from the past": askAll("/etcdserverpb.Watch/Watch", [0x0a, 8, ...EVERYTHING, 0x18, 2], { isWhole: false }),
+  "pipelined ranges over HTTP/1.1": askHttp1(post("/v3/kv/range", ALL_JSON)),
+  "watches from a past revision over HTTP/1.1": askHttp1(get("/kv/?prefix&watch&revision=2")),
+  "watches from a past revision": askAll("/etcdserverpb.Watch/Watch", [0x0a, 8, ...EVERYTHING, 0x18, 2], { isWhole: false }),
   "observers of an election with a long name": askAll("/v3electionpb.Election/Observe", field(0x0a, LONG), { calls: LONG_CALLS }),
   "calls that wait for a lock with a long name": waitForLock,
   "watches of different ranges, while others write": (context, address, seen) => {
@@ -380,10 +380,10 @@ test(
         }
         seen.answers += (await look?.()) ?? 0;
         context.diagnostic(
-          `at most ${before.toFixed(0)} MB resident; ${seen.answers} answers waited, ${seen.bounded} were refused or ended`,
+          `peak RSS ${before.toFixed(0)} MB; ${seen.answers} responses pending, ${seen.bounded} rejected or closed`,
         );
         assert.ok(before < LIMIT_MB, `${before.toFixed(0)} MB`);
-        assert.ok(seen.answers >= ANSWERS_MIN, "the attack has had no effect");
+        assert.ok(seen.answers >= ANSWERS_MIN, "the attack had no effect");
         // The server may still be busy with requests from disconnected clients.
         let status = 0;
         for (let tries = 0; status !== 200 && tries < 60; tries++) {
@@ -422,7 +422,7 @@ test(
   async (all) => {
     for (const where of ["in memory", "on disk"]) {
       for (const clients of [1, 8]) {
-        await all.test(`${clients} at once, the data ${where}`, async (context) => {
+        await all.test(`concurrency ${clients}, data ${where}`, async (context) => {
           const directory = where === "on disk" ? mkdtempSync(join(tmpdir(), "d-engine-memory-")) : undefined;
           const { address, peakMb } = await start(context, directory);
           // Runs after the application has exited.
@@ -434,7 +434,7 @@ test(
             while (next < PUTS) assert.equal(await statusOf(session, "/etcdserverpb.KV/Put", largePut(next++)), "0");
           };
           await Promise.all(Array.from({ length: clients }, write));
-          context.diagnostic(`at most ${peakMb().toFixed(0)} MB resident`);
+          context.diagnostic(`peak RSS ${peakMb().toFixed(0)} MB`);
           assert.ok(peakMb() < LIMIT_MB, `${peakMb().toFixed(0)} MB`);
         });
       }

@@ -28,7 +28,7 @@ async function take<T>(from: AsyncIterator<T>, count: number): Promise<T[]> {
   while (found.length < count) {
     // oxlint-disable-next-line no-await-in-loop -- one after another
     const { value, done } = await from.next();
-    if (done === true) throw new Error("the stream has ended");
+    if (done === true) throw new Error("the stream ended early");
     found.push(value);
   }
   return found;
@@ -381,7 +381,7 @@ void test("a client waiting for a lock or election is rejected as soon as its le
       if (end === "deleted")
         await client.call("etcdserverpb.KV", "DeleteRange", { key: (await candidates()).find(({ lease }) => lease === ID)!.key });
       await refused;
-      assert.equal((await candidates()).length, 1, "the holder's");
+      assert.equal((await candidates()).length, 1, "only the holder's key must remain");
     }
     await client.call("v3lockpb.Lock", "Unlock", { key: holder.key ?? holder.leader!.key });
   }

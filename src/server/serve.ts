@@ -158,7 +158,7 @@ function listenError(error: unknown, options: ResolvedServeOptions): unknown {
   const code = (error as NodeJS.ErrnoException | undefined)?.code;
   if (code !== "EADDRINUSE") return error;
   const at = options.listen.map(formatPlace).join(", ");
-  return new EngineError("IN_USE", `another process listens on ${at}`, { what: "port", at }, { cause: error });
+  return new EngineError("IN_USE", `address already in use: ${at}`, { what: "port", at }, { cause: error });
 }
 
 interface Running {

@@ -30,7 +30,7 @@ void test("1,000 watches on a stalled connection use almost no memory, then resu
   await Promise.all([writer(), writer(), writer()]);
   const grown = process.memoryUsage().rss - before;
   // If each watch buffered its own events, they would take 300 MB.
-  assert.ok(grown < 100 << 20, `${grown >> 20} MiB more`);
+  assert.ok(grown < 100 << 20, `RSS grew by ${grown >> 20} MiB`);
 
   const revisions = new Map<string, number[]>();
   for (let events = 0; events < WATCHES * WRITES;) {

@@ -22,7 +22,7 @@ function newDirectory(name = `d${directories++}`): string {
 
 async function refusal(directory: string): Promise<EngineError<"IN_USE">> {
   const error = await lockDataDirectory(directory, random).then(
-    () => assert.fail("it must be refused"),
+    () => assert.fail("the lock must be rejected"),
     (thrown: unknown) => thrown,
   );
   assert.ok(EngineError.is(error, "IN_USE"), String(error));
@@ -74,7 +74,7 @@ test("the error names the process that holds the directory, and killing that pro
   try {
     await new Promise<void>((resolve, reject) => {
       child.stdout.once("data", () => resolve());
-      child.once("exit", () => reject(new Error("the child has ended")));
+      child.once("exit", () => reject(new Error("the child exited early")));
     });
     assert.equal((await refusal(directory)).details.pid, child.pid);
   } finally {

@@ -193,7 +193,7 @@ function socketDirectory(directory: string, longestName: string): SocketDirector
   }
   if (process.platform !== "linux") {
     const bytesMax = SOCKET_PATH_BYTES_MAX - longestName.length - 1;
-    throw invalidArgument("dataDir", `its path is longer than ${bytesMax} bytes, which is too long for a lock file`);
+    throw invalidArgument("dataDir", `path must be at most ${bytesMax} bytes long to fit the lock socket`);
   }
   let descriptor: number | undefined = openSync(directory, constants.O_RDONLY | constants.O_DIRECTORY);
   return {
@@ -221,6 +221,6 @@ function inUse(directory: string, pid: number | undefined): EngineError<"IN_USE"
 
 function lockFailed(directory: string, error: unknown): EngineError<"DISK_FAILED"> {
   const errno = (error as NodeJS.ErrnoException).code ?? "UNKNOWN";
-  const message = `the data directory ${directory} cannot be locked: ${errno}`;
+  const message = `failed to lock data directory ${directory}: ${errno}`;
   return new EngineError("DISK_FAILED", message, { operation: "lock", path: directory, errno }, { cause: error });
 }

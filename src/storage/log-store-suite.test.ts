@@ -63,7 +63,7 @@ const filled = (store: Storage, write: LogWrite): LogWrite => {
 
 const CANARIES: Readonly<Record<string, () => Promise<LogStore>>> = {
   "swallows a write that leaves a gap": canary((store) => ({ append: (write) => store.append(filled(store, write)) })),
-  "keeps the entries behind a replaced one": canary((store) => {
+  "keeps the entries after a replaced one": canary((store) => {
     const kept: Entry[] = [];
     return {
       append: async (write) => {
@@ -119,7 +119,7 @@ const CANARIES: Readonly<Record<string, () => Promise<LogStore>>> = {
       if ((write.entries[0]?.index ?? 0) % 2 === 1) for (let turn = 0; turn < 20; turn++) await Promise.resolve();
     },
   })),
-  "accepts a term that goes back": canary((store) => {
+  "accepts a decreasing term": canary((store) => {
     let highest = 0;
     return {
       append: async (write) => {

@@ -76,7 +76,7 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
           order.push(one.index);
         }),
       );
-      same(order.join(), entries.map((one) => one.index).join(), "order of completion");
+      same(order.join(), entries.map((one) => one.index).join(), "completion order");
       await holds(store, entries);
     },
   },
@@ -133,14 +133,18 @@ const CASES: readonly { readonly name: string; check(store: LogStore): Promise<v
       const entries = Array.from({ length: 20 }, (_, at) => entry(at + 1, 1, 1000));
       await store.append({ vote: undefined, entries });
       const bytes = entries[0]!.record.byteLength;
-      same((await store.read({ from: 3, through: 20, bytesMax: 1 })).length, 1, "entries within one byte");
-      same((await store.read({ from: 3, through: 20, bytesMax: bytes * 4 })).length, 4, "entries within the bytes of four");
+      same((await store.read({ from: 3, through: 20, bytesMax: 1 })).length, 1, "entries read with a limit of one byte");
+      same(
+        (await store.read({ from: 3, through: 20, bytesMax: bytes * 4 })).length,
+        4,
+        "entries read with a limit of four entries",
+      );
       same(
         (await store.read({ from: 3, through: 20, bytesMax: bytes * 5 - 1 })).length,
         4,
-        "entries within less than the bytes of five",
+        "entries read with a limit just below five entries",
       );
-      same((await store.read({ from: 19, through: 20, bytesMax: bytes * 10 })).length, 2, "entries to the end");
+      same((await store.read({ from: 19, through: 20, bytesMax: bytes * 10 })).length, 2, "entries read to the end of the log");
     },
   },
   {
@@ -219,7 +223,7 @@ async function holds(store: LogStore, entries: readonly Entry[]): Promise<void> 
   const found: Entry[] = [];
   while (found.length < entries.length) {
     const page = await store.read({ from: entries[found.length]!.index, through: last, bytesMax: 100_000 });
-    if (page.length === 0) throw new Error("a read returned no entry");
+    if (page.length === 0) throw new Error("read returned no entries");
     found.push(...page);
   }
   equalEntries(found, entries);
@@ -233,7 +237,7 @@ function equalEntries(found: readonly Entry[], wanted: readonly Entry[]): void {
       other.index === one.index && other.term === one.term && other.kind === one.kind && other.clockMs === one.clockMs;
     const bytes =
       other.record.byteLength === one.record.byteLength && other.record.every((byte, position) => byte === one.record[position]);
-    if (!fields || !bytes) throw new Error(`entry ${one.index} of term ${one.term} was read back with other contents`);
+    if (!fields || !bytes) throw new Error(`entry ${one.index} of term ${one.term} was read back with different contents`);
   });
 }
 
@@ -248,7 +252,7 @@ async function refuses(
   } catch (caught) {
     error = caught;
   }
-  if (!EngineError.is(error, code)) throw new Error(`${what} must be refused with ${code}`, { cause: error });
+  if (!EngineError.is(error, code)) throw new Error(`${what} must be rejected with ${code}`, { cause: error });
 }
 
 function same(found: unknown, wanted: unknown, what: string): void {

@@ -72,7 +72,7 @@ class MemoryStorage implements Storage {
     if (this.#base === undefined || !(from >= this.#firstIndex && from <= through && through <= this.lastIndex)) {
       throw invalidArgument(
         "range",
-        `${from} to ${through} is not in the log, which is ${this.#firstIndex} to ${this.lastIndex}`,
+        `entries ${from} to ${through} are outside the log (${this.#firstIndex} to ${this.#lastIndex})`,
       );
     }
     const found: Entry[] = [];
@@ -104,7 +104,7 @@ class MemoryStorage implements Storage {
   async found(meta: SnapshotMeta): Promise<void> {
     this.#checkOpen();
     if (this.#base !== undefined && (this.lastIndex !== this.#base.lastIncludedIndex || this.store !== undefined))
-      throw invalidArgument("found", "the log holds an entry or a state already");
+      throw invalidArgument("found", "log already contains entries or a snapshot");
     this.#begin(meta);
   }
 
@@ -131,7 +131,7 @@ class MemoryStorage implements Storage {
   }
 
   #checkOpen(): void {
-    if (this.#closed) throw new EngineError("CLOSED", "the storage is closed", {});
+    if (this.#closed) throw new EngineError("CLOSED", "storage is closed", {});
   }
 
   #begin(base: SnapshotMeta): void {
@@ -151,7 +151,7 @@ class MemoryStorage implements Storage {
       const isInside =
         this.#base !== undefined && lastIncludedIndex >= this.#base.lastIncludedIndex && lastIncludedIndex <= this.lastIndex;
       if (!isInside || this.#terms.at(lastIncludedIndex) !== meta.lastIncludedTerm) {
-        throw invalidArgument("resetLog", `the log does not hold entry ${lastIncludedIndex}, or names a newer state`);
+        throw invalidArgument("resetLog", `log does not contain entry ${lastIncludedIndex}, or already has a newer base`);
       }
       this.#base = meta;
       this.#logBytes = 0;

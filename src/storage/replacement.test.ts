@@ -66,7 +66,7 @@ test("both the new and the old member end up complete, wherever the first attemp
     assert.ok(!existsSync(replacement.next));
     if (isWhole) break;
   }
-  assert.ok(interrupted > 10, `${interrupted} places`);
+  assert.ok(interrupted > 10, `only ${interrupted} interruption points`);
 });
 
 test("a member that is set aside stays complete, wherever the first attempt is interrupted", () => {
@@ -79,7 +79,7 @@ test("a member that is set aside stays complete, wherever the first attempt is i
       isWhole = true;
     } catch (error) {
       assert.equal((error as Error).message, KILLED);
-      assert.equal(membersIn(directory)[0], "old one", "so the next opening tries again");
+      assert.equal(membersIn(directory)[0], "old one", "the old identity must remain, so that the next open retries");
       setMemberAside(real, aside);
     }
     assert.deepEqual(membersIn(directory), ["new"], `after ${changes} changes`);

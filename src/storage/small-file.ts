@@ -40,9 +40,9 @@ export function loadSmallFile(fileSystem: FileSystem, directory: string, kind: S
   const bad = (found: string): Error => corrupt({ path, offset: 0, expected: kind.description, found });
   if (bytes.byteLength < SMALL_FILE_HEADER_BYTES) throw bad(`${bytes.byteLength} bytes`);
   const view = new DataView(bytes.buffer);
-  if (view.getUint32(0, true) !== kind.magic) throw bad("another kind of file");
-  if (view.getUint32(8, true) !== bytes.byteLength - SMALL_FILE_HEADER_BYTES) throw bad("another length");
-  if (view.getUint32(12, true) !== checksum(bytes)) throw bad("a bad checksum");
+  if (view.getUint32(0, true) !== kind.magic) throw bad("a wrong magic number");
+  if (view.getUint32(8, true) !== bytes.byteLength - SMALL_FILE_HEADER_BYTES) throw bad("a length mismatch");
+  if (view.getUint32(12, true) !== checksum(bytes)) throw bad("a checksum mismatch");
   const version = view.getUint32(4, true);
   if (version !== VERSION) throw newerFormat(path, { found: version, supported: VERSION });
   return bytes.slice(SMALL_FILE_HEADER_BYTES);

@@ -12,16 +12,16 @@ export function diskError(error: FileError, usedBytes: number): EngineError {
   if (error.errno === "ENOSPC" || error.errno === "EDQUOT") {
     return new EngineError(
       "NO_SPACE",
-      `no space on the disk: ${error.operation} ${error.path}`,
+      `no space left on device: ${error.operation} ${error.path}`,
       { of: "disk", used: usedBytes, max: usedBytes },
       { mayHaveApplied: true, cause: error },
     );
   }
   const { operation, path, errno } = error;
-  const hint = errno === "ENOENT" ? " (it is gone: was the data directory deleted while the node ran?)" : "";
+  const hint = errno === "ENOENT" ? " (the file is missing; was the data directory deleted while the node was running?)" : "";
   return new EngineError(
     "DISK_FAILED",
-    `the disk failed: ${operation} ${path}: ${errno}${hint}`,
+    `disk failure: ${operation} ${path}: ${errno}${hint}`,
     { operation, path, errno },
     { mayHaveApplied: true, cause: error },
   );
@@ -51,7 +51,7 @@ export function newerFeatureLevel(
   data: string,
   { found, writtenBy = "a later version" }: { readonly found: number; readonly writtenBy?: string | undefined },
 ): EngineError<"INCOMPATIBLE"> {
-  const message = `${data} needs feature level ${found}, and d-engine ${VERSION} knows only ${FEATURE_LEVEL}. It was written by ${writtenBy}: use that version or a later one`;
+  const message = `${data} requires feature level ${found}, but d-engine ${VERSION} supports only up to ${FEATURE_LEVEL}. It was written by ${writtenBy}; use that version or later`;
   return new EngineError("INCOMPATIBLE", message, {
     what: "feature level",
     found: String(found),
@@ -63,7 +63,7 @@ export function newerFormat(
   path: string,
   format: { readonly found: number; readonly supported: number },
 ): EngineError<"INCOMPATIBLE"> {
-  return new EngineError("INCOMPATIBLE", `${path} has format ${format.found}, which this version cannot read`, {
+  return new EngineError("INCOMPATIBLE", `${path} has format version ${format.found}, which this release cannot read`, {
     what: `format of ${path}`,
     found: String(format.found),
     supported: String(format.supported),

@@ -133,7 +133,7 @@ test("acknowledged writes survive a crash of all members, and calls to a crashed
     await assert.rejects(kept.get("a"), isGone);
     for (const stream of [kept.watch("a"), kept.scan({ prefix: "a" }), kept.stateChanges()]) {
       await assert.rejects(async () => {
-        for await (const _ of stream) assert.fail("nothing comes from a machine that has crashed");
+        for await (const _ of stream) assert.fail("a crashed machine delivered an item");
       }, isGone);
     }
     for (const name of ["n1", "n2", "n3"]) await cluster.restart(name);

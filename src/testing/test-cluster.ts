@@ -108,12 +108,12 @@ export async function createTestCluster(options: TestClusterOptions = {}): Promi
   checkOptions(options, KNOWN, "options");
   const { nodes = 3, seed = randomInt(2 ** 31), time = "virtual" } = options;
   if (!Number.isSafeInteger(nodes) || nodes < 1 || nodes > NODES_MAX)
-    throw invalidArgument("nodes", `it must be a whole number from 1 to ${NODES_MAX}, not ${String(nodes)}`);
-  if (!Number.isSafeInteger(seed)) throw invalidArgument("seed", `it must be a whole number, not ${String(seed)}`);
+    throw invalidArgument("nodes", `must be an integer from 1 to ${NODES_MAX}, got ${String(nodes)}`);
+  if (!Number.isSafeInteger(seed)) throw invalidArgument("seed", `must be an integer, got ${String(seed)}`);
   checkChoice(time, "time", ["virtual", "real"]);
   for (const name of OWN_ENGINE_OPTIONS)
     if (Object.hasOwn(options.engine ?? {}, name))
-      throw invalidArgument(`engine.${name}`, "the cluster decides it for each of its engines");
+      throw invalidArgument(`engine.${name}`, "must not be set, because the test cluster sets it for each engine");
   const cluster = new VirtualCluster(
     new SimCluster({ seed, nodes, engine: options.engine ?? {} }),
     seed,
@@ -148,8 +148,7 @@ class VirtualCluster implements TestCluster {
       this.#remotes.serve(node);
     };
     const sleep = async (ms: number, options?: { readonly signal?: AbortSignal | undefined }): Promise<void> => {
-      if (typeof ms !== "number" || Number.isNaN(ms))
-        throw invalidArgument("ms", `it must be a number, not ${describeValue(ms)}`);
+      if (typeof ms !== "number" || Number.isNaN(ms)) throw invalidArgument("ms", `must be a number, got ${describeValue(ms)}`);
       await driver.sleep(Math.max(0, ms), options?.signal);
     };
     this.clock = {
@@ -324,7 +323,7 @@ class VirtualCluster implements TestCluster {
     if (node === undefined)
       throw invalidArgument(
         "name",
-        `there is no ${name}: the nodes are ${this.#cluster.nodes.map((item) => item.name).join(", ")}`,
+        `unknown node ${name}: the nodes are ${this.#cluster.nodes.map((item) => item.name).join(", ")}`,
       );
     return node;
   }

@@ -60,7 +60,7 @@ export class PeerConnection {
       this.#error = socketProblem(error);
     });
     socket.on("end", () => this.close(CLOSED));
-    socket.on("close", () => this.close("the connection broke"));
+    socket.on("close", () => this.close("connection lost"));
   }
 
   get isClosed(): boolean {
@@ -138,9 +138,9 @@ export class PeerConnection {
     this.#beatsStuck = this.queue.isWriting && taken === this.#writesTakenBefore ? this.#beatsStuck + 1 : 0;
     this.#writesTakenBefore = taken;
     if (this.#beatsSilent > beatsSilentMax) {
-      this.close("the other side sent nothing for too long");
+      this.close("keepalive timed out");
     } else if (this.#beatsStuck > this.#limits.beatsSilentMax) {
-      this.close("the other side does not read");
+      this.close("peer is not reading");
     } else if (asks) {
       this.#control(PING_BODY);
     }

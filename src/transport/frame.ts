@@ -101,7 +101,7 @@ export class PeerFrameReader {
         if (this.#bodyFilled < this.#length) return undefined;
         const body = this.#body;
         this.#body = undefined;
-        if (!this.#deliver(body)) return this.#fail("a frame's checksum does not fit its bytes");
+        if (!this.#deliver(body)) return this.#fail("frame checksum mismatch");
         continue;
       }
       let problem: string | undefined;
@@ -123,7 +123,7 @@ export class PeerFrameReader {
         // one.
         const body = new Uint8Array(chunk.buffer, chunk.byteOffset + at, this.#length);
         at += this.#length;
-        if (!this.#deliver(body)) return this.#fail("a frame's checksum does not fit its bytes");
+        if (!this.#deliver(body)) return this.#fail("frame checksum mismatch");
       } else {
         this.#body = new Uint8Array(this.#length);
         this.#bodyFilled = 0;
@@ -138,13 +138,12 @@ export class PeerFrameReader {
     const code = bytes[offset + 9] as number;
     const mix = mixHeader(length, version, code);
     if (bytes[offset + 10] !== ((mix >>> 16) & 0xff) || bytes[offset + 11] !== mix >>> 24)
-      return "the bytes are not frames of this protocol";
+      return "invalid frame header: not the d-engine peer protocol";
     const lane = LANES[code];
-    if (version !== FRAME_VERSION)
-      return `the frames have version ${version}, and this program reads only version ${FRAME_VERSION}`;
-    if (lane === undefined) return `a frame on the unknown lane ${code}`;
-    if (length === 0) return "an empty frame";
-    if (length > this.bodyBytesMax) return `a frame of ${length} bytes is above the limit of ${this.bodyBytesMax}`;
+    if (version !== FRAME_VERSION) return `unsupported frame version ${version}, expected ${FRAME_VERSION}`;
+    if (lane === undefined) return `frame on unknown lane ${code}`;
+    if (length === 0) return "empty frame";
+    if (length > this.bodyBytesMax) return `frame of ${length} bytes exceeds the limit of ${this.bodyBytesMax}`;
     this.#length = length;
     this.#lane = lane;
     this.#mix = mix;

@@ -50,7 +50,7 @@ export function encodeHello(hello: Hello, purpose: LinkPurpose, wanted?: MemberI
   const texts = [...known, ...(wanted === undefined ? [] : [wanted])].map((text) => encodeText(text));
   let length = FIXED_BYTES;
   for (const text of texts) {
-    if (text.byteLength > TEXT_BYTES_MAX) throw new RangeError(`a hello with a text of ${text.byteLength} bytes`);
+    if (text.byteLength > TEXT_BYTES_MAX) throw new RangeError(`handshake string of ${text.byteLength} bytes is too long`);
     length += 2 + text.byteLength;
   }
   const bytes = new Uint8Array(length);

@@ -34,6 +34,6 @@ export function diallingWithKeys({ joinKeys }: JoinKeys): ConnectionOptions {
     pskCallback: () => derive(joinKeys[0]!),
     ca: [],
     rejectUnauthorized: true,
-    checkServerIdentity: () => new Error("it shows a certificate, and not the join key"),
+    checkServerIdentity: () => new Error("the peer presented a certificate instead of the join key"),
   };
 }

@@ -195,7 +195,7 @@ test("a peer that sends pings without reading the replies cannot exhaust memory"
   peer.socket.resume();
   await turns(100);
   // Of the 200,000 pings, those in one iteration share a reply, and at most one reply is queued.
-  assert.ok(peer.controls.length < 20_000, `${peer.controls.length} answers`);
+  assert.ok(peer.controls.length < 20_000, `${peer.controls.length} replies`);
 });
 
 test("full-size frames are accepted after the handshake, and larger ones are not", SOON, async (t) => {

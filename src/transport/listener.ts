@@ -103,7 +103,7 @@ export class Listener {
       const options = { ...listenerOptions(tls), handshakeTimeout: context.limits.handshakeTimeoutMs };
       this.#tlsServer = createTlsServer(options, (socket) => this.#onSecure(socket));
       this.#tlsServer.on("tlsClientError", (error: NodeJS.ErrnoException, socket) => {
-        const problem = "joinKeys" in tls ? "it has not shown the join key" : socketProblem(error);
+        const problem = "joinKeys" in tls ? "the peer did not present the join key" : socketProblem(error);
         // Many programs connect only to probe the port.
         if (error.code?.startsWith("ERR_SSL") === true) this.#tellRefused(socket, problem);
         socket.destroy();
@@ -128,10 +128,10 @@ export class Listener {
       const { code, message } = error as NodeJS.ErrnoException;
       if (code === "EADDRNOTAVAIL") {
         const own = machineAddresses().join(", ");
-        const advice = "if the member has moved, let it listen at its new address, and it tells the others";
+        const advice = "if the member has moved, listen on its new address, and it will announce that to the others";
         throw invalidArgument(
           "peer.listen",
-          `cannot listen on ${at}: this machine does not have that address, but ${own}; ${advice}`,
+          `cannot listen on ${at}: not an address of this machine (available: ${own}); ${advice}`,
         );
       }
       if (code !== "EADDRINUSE") throw invalidArgument("peer.listen", `cannot listen on ${at}: ${code ?? message}`);
@@ -166,8 +166,8 @@ export class Listener {
 
   async close(): Promise<void> {
     this.#closed = true;
-    for (const stranger of this.#strangers) this.#drop(stranger, "this side is closing");
-    for (const { connection } of this.#accepted) connection.close("this side is closing");
+    for (const stranger of this.#strangers) this.#drop(stranger, "the transport is closing");
+    for (const { connection } of this.#accepted) connection.close("the transport is closing");
     await Promise.all(this.#servers.map((server) => new Promise((resolve) => server.close(resolve))));
   }
 
@@ -179,13 +179,14 @@ export class Listener {
       socket.destroy();
       return;
     }
-    if (this.#strangers.size >= this.#context.limits.strangersMax) this.#drop(victimOf(this.#strangers), "too many strangers");
+    if (this.#strangers.size >= this.#context.limits.strangersMax)
+      this.#drop(victimOf(this.#strangers), "too many pending handshakes");
     const stranger: Stranger = { socket, connection: undefined, timer: undefined, key };
     this.#strangers.add(stranger);
     this.#strangersByKey.set(key, stranger);
-    socket.once("close", () => this.#drop(stranger, "the connection broke"));
+    socket.once("close", () => this.#drop(stranger, "connection lost"));
     stranger.timer = this.#context.clock.setTimer(this.#context.limits.handshakeTimeoutMs, () =>
-      this.#drop(stranger, "no handshake in time"),
+      this.#drop(stranger, "handshake timed out"),
     );
     const onTls = (): void => void this.#tlsServer!.emit("connection", socket);
     const onPlaintext = (): void => this.#converse(stranger, socket);
@@ -233,7 +234,7 @@ export class Listener {
     if (control?.kind === "question") {
       const isTrusted = verifiesCallers(this.#tls) || isLoopback(stranger.socket.remoteAddress ?? "localhost");
       const answer = this.#events.onQuestion(control.bytes, isTrusted);
-      if (answer === undefined) connection.close("a question that is not understood");
+      if (answer === undefined) connection.close("unrecognized request");
       else connection.finish(encodeAnswer(answer));
       return undefined;
     }
@@ -265,7 +266,7 @@ export class Listener {
 
   #judge(hello: Hello, wanted: MemberId | undefined): string | undefined {
     const own = this.#context.hello();
-    if (hello.memberId === own.memberId) return `a process with the same member id has dialled ${own.name}`;
+    if (hello.memberId === own.memberId) return `a process with the same member ID dialed ${own.name}`;
     if (this.#accepted.size >= this.#context.limits.acceptedMax) return `${own.name} has too many connections`;
     const refusal = protocolRefusal(own, hello) ?? this.#context.judge(hello);
     // The dialer must not mistake this rejection for one from the member that it wanted. A member
@@ -280,13 +281,13 @@ export class Listener {
   #refuseMisdialled(wanted: MemberId | undefined): string | undefined {
     const { memberId, name } = this.#context.hello();
     if (wanted === undefined || wanted === memberId) return undefined;
-    return `member ${memberId} (${name}) answers at the address of member ${wanted}`;
+    return `found member ${memberId} (${name}) at the address of member ${wanted}`;
   }
 
   #onFrame(accepted: Accepted, lane: FrameLane, body: Uint8Array): void {
     if (lane === "control") this.#onControl(accepted, decodeControl(body));
     else if ((lane === "snapshot") === (accepted.purpose === "snapshot")) this.#events.onFrame(accepted.member, lane, body);
-    else accepted.connection.close(`a frame on lane ${lane} of the connection for ${accepted.purpose}`);
+    else accepted.connection.close(`unexpected frame on lane ${lane} of the ${accepted.purpose} connection`);
   }
 
   #onControl({ connection, member }: Accepted, control: ControlFrame | undefined): void {
@@ -295,7 +296,7 @@ export class Listener {
         connection.answerPing();
         return;
       case "refusal":
-        connection.close("refused by the other side");
+        connection.close("rejected by the peer");
         this.#events.onRefused(member, control.reason);
         return;
       case "pong":
@@ -305,7 +306,7 @@ export class Listener {
       case "question":
       case "answer":
       case undefined:
-        connection.close("an unexpected control frame");
+        connection.close("unexpected control frame");
     }
   }
 

@@ -166,7 +166,7 @@ export class OutgoingLink {
    * loses power does not close its connections.
    */
   nudge(bootId: number): void {
-    if (this.#state === "up" && bootId !== this.#bootId) this.#connection?.close("the other side has restarted");
+    if (this.#state === "up" && bootId !== this.#bootId) this.#connection?.close("the peer restarted");
     this.#wasCalled = true;
     this.#dialNow();
   }
@@ -179,7 +179,7 @@ export class OutgoingLink {
     const isElsewhere = !likely.some((target) => isSameTarget(target, this.#target));
     if (this.#state === "dialling" && isElsewhere) {
       this.#mayFallBack = false;
-      this.#connection?.close("the other side is elsewhere");
+      this.#connection?.close("the peer moved to another address");
     }
     if (this.#state !== "waiting") return;
     if (called.length > 0) this.#attempts = 0;
@@ -200,7 +200,7 @@ export class OutgoingLink {
     if (this.#purpose === "snapshot") {
       this.#beatsIdle = connection.queue.pendingBytes("snapshot") === 0 ? this.#beatsIdle + 1 : 0;
       if (this.#beatsIdle > limits.beatsIdleMax) {
-        connection.close("not in use");
+        connection.close("idle");
         return;
       }
     }
@@ -259,9 +259,7 @@ export class OutgoingLink {
     this.#wasCalled = false;
     this.#refusal = undefined;
     const hosts = own.length > 0 ? [] : this.#places.flatMap((place) => ("host" in place ? [place.host] : []));
-    const unknown = hosts
-      .map((host) => `the address of ${host} is not known: ${resolver.problem(host) ?? "it has none"}`)
-      .join("; ");
+    const unknown = hosts.map((host) => `cannot resolve ${host}: ${resolver.problem(host) ?? "no addresses"}`).join("; ");
     this.#unknown = own.length > 0 ? undefined : unknown;
     if (target === undefined) return this.#wait(unknown);
     this.#connect(target, isCallBack ? Math.min(CALL_BACK_MS, limits.handshakeTimeoutMs) : limits.handshakeTimeoutMs, false);
@@ -281,20 +279,20 @@ export class OutgoingLink {
       onClosed: (reason) => this.#onClosed(connection, reason),
     });
     this.#connection = connection;
-    this.#timer = clock.setTimer(timeoutMs, () => connection.close(`no handshake within ${timeoutMs} ms`));
+    this.#timer = clock.setTimer(timeoutMs, () => connection.close(`handshake timed out after ${timeoutMs} ms`));
   }
 
   #onFrame(connection: PeerConnection, lane: FrameLane, body: Uint8Array): void {
     const control = lane === "control" ? decodeControl(body) : undefined;
     switch (control?.kind) {
       case "refusal":
-        this.#refusal = `refused by the other side: ${control.reason}`;
+        this.#refusal = `rejected by the peer: ${control.reason}`;
         connection.close(this.#refusal);
         if (!this.#isGuess) this.#events.onRefused(control.reason);
         return;
       case "hello":
         if (this.#state === "dialling" && control.purpose === this.#purpose) this.#onHello(connection, control.hello);
-        else connection.close("an unexpected hello");
+        else connection.close("unexpected hello");
         return;
       case "pong":
         if (this.#state === "up") this.#onPong();
@@ -307,7 +305,7 @@ export class OutgoingLink {
       case "question":
       case "answer":
       case undefined:
-        connection.close("an unexpected frame");
+        connection.close("unexpected frame");
     }
   }
 
@@ -323,7 +321,7 @@ export class OutgoingLink {
     // The handshake callback may have changed the peers.
     if (this.#connection !== connection || this.#state !== "dialling") return;
     if (refusal !== undefined) {
-      this.#refusal = `refused by this side: ${refusal}`;
+      this.#refusal = `rejected by this member: ${refusal}`;
       if (!this.#isGuess) this.#lastFailure = this.#refusal;
       // The handshake timer bounds the wait for the peer.
       connection.refuse(refusal);
@@ -344,7 +342,7 @@ export class OutgoingLink {
   #judge(hello: Hello): string | undefined {
     const own = this.#context.hello();
     if (hello.memberId !== this.#peer) {
-      return `member ${hello.memberId} (${hello.name}) answers at the address of member ${this.#peer}`;
+      return `found member ${hello.memberId} (${hello.name}) at the address of member ${this.#peer}`;
     }
     return protocolRefusal(own, hello) ?? this.#context.judge(hello);
   }
@@ -354,7 +352,7 @@ export class OutgoingLink {
     this.#connection = undefined;
     this.#timer?.cancel();
     const wasUp = this.#state === "up";
-    if (reason === "not in use") this.#state = "idle";
+    if (reason === "idle") this.#state = "idle";
     else if (this.#refusal !== undefined) this.#wait(this.#refusal);
     else if (!wasUp && this.#mayFallBack) {
       this.#usesPlaintext = !this.#usesPlaintext;
@@ -403,5 +401,5 @@ function isSameTarget(one: DialTarget, other: DialTarget | undefined): boolean {
 export function protocolRefusal(own: Hello, other: Hello): string | undefined {
   if (commonProtocol(own, other) !== undefined) return undefined;
   const range = ({ protocolMin, protocolMax }: Hello): string => `${protocolMin} to ${protocolMax}`;
-  return `no common protocol version: ${own.name} speaks ${range(own)}, ${other.name} ${range(other)}`;
+  return `no common protocol version: ${own.name} supports ${range(own)}, ${other.name} supports ${range(other)}`;
 }

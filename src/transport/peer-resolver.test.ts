@@ -75,7 +75,7 @@ test("a name is resolved when retained, refreshed in the background, and forgott
   clock.advance(1);
   assert.equal(server.asked.length, 2);
   server.answers[1]?.(["10.0.0.2", "10.0.0.1"], undefined);
-  assert.deepEqual(changes, ["a.test"], "the same addresses in another order are no change");
+  assert.deepEqual(changes, ["a.test"], "reordering the addresses is not a change");
   resolver.release("a.test");
   assert.equal(clock.waiting, 1);
   resolver.release("a.test");

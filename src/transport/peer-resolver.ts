@@ -98,7 +98,7 @@ export class PeerResolver {
     if (this.#closed || isIP(host) !== 0) return;
     let name = this.#names.get(host);
     if (name === undefined) {
-      name = { addresses: [], problem: "not looked up yet", timer: undefined, users: 0, backoffMs: 0, askedAt: 0 };
+      name = { addresses: [], problem: "not resolved yet", timer: undefined, users: 0, backoffMs: 0, askedAt: 0 };
       this.#names.set(host, name);
       this.#lookUp(host, name);
     }
@@ -158,7 +158,7 @@ export class PeerResolver {
     this.#find(host, (addresses, problem) => {
       if (this.#closed || this.#names.get(host) !== name) return;
       if (addresses.length === 0) {
-        name.problem = problem ?? "it has no address";
+        name.problem = problem ?? "no addresses";
         name.backoffMs = nextBackoff(name.backoffMs, this.#retryMs, this.#refreshMs);
       } else {
         const changed =

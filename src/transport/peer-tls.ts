@@ -113,11 +113,12 @@ export function refusalOfCaller(socket: TLSSocket, config: LinkSecurity): string
   const { rejectUnauthorized, rules, client } = config;
   if (rejectUnauthorized === false) return undefined;
   const certificate = socket.getPeerX509Certificate();
-  if (certificate === undefined) return "it has shown no certificate";
+  if (certificate === undefined) return "the peer presented no certificate";
   // Node.js has verified the certificate against the CA, but has not acted on the result.
   if (!socket.authorized)
-    return socketProblem(Object.assign(new Error("it is not valid"), { code: String(socket.authorizationError) }));
-  if (client === undefined && !servesServers(certificate)) return "its certificate is valid only for clients";
+    return socketProblem(Object.assign(new Error("invalid certificate"), { code: String(socket.authorizationError) }));
+  if (client === undefined && !servesServers(certificate))
+    return "the peer's certificate is valid only for client authentication";
   return rules === undefined ? undefined : refusalByRules(certificate, rules);
 }
 

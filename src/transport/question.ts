@@ -26,7 +26,7 @@ export function askPlaces(context: LinkContext, places: readonly MemberPlace[], 
   const target = targets[random.uint32() % Math.max(1, targets.length)];
   const hosts = places.flatMap((place) => ("host" in place ? [place.host] : []));
   if (target === undefined) {
-    return Promise.reject(unavailable(`the address of ${hosts.join(", ")} is not known yet`));
+    return Promise.reject(unavailable(`${hosts.join(", ")} has not been resolved yet`));
   }
   const tls = context.tls();
   const answer = askOnce(context, { target, hosts, tls }, question);
@@ -41,7 +41,7 @@ function askOnce(
   return new Promise((resolve, reject) => {
     const socket = dial(target, tls, () => connection.sendControl(encodeQuestion(question)));
     const timer = clock.setTimer(limits.handshakeTimeoutMs, () =>
-      connection.close(`no answer within ${limits.handshakeTimeoutMs} ms`),
+      connection.close(`no response within ${limits.handshakeTimeoutMs} ms`),
     );
     const connection: PeerConnection = new PeerConnection(
       socket,
@@ -50,7 +50,7 @@ function askOnce(
         onFrame: (lane, body) => {
           const control = lane === "control" ? decodeControl(body) : undefined;
           if (control?.kind === "answer") resolve(control.bytes);
-          connection.close("it gave no answer");
+          connection.close("the peer sent no response");
         },
         onClosed: (reason) => {
           timer.cancel();

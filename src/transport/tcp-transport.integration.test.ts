@@ -83,7 +83,7 @@ test("traffic and ping times between two members are measured", SOON, async (t) 
   await eventually(() => !seenBy(a).isUp);
   a.send(b, "urgent", "nobody is there");
   assert.equal(seenBy(a).sendFailures, 1);
-  assert.ok(seenBy(a).sentBytes >= sentBytes, "the count of sent bytes does not go down");
+  assert.ok(seenBy(a).sentBytes >= sentBytes, "the sent bytes counter never decreases");
 });
 
 test("a member with several addresses is reached at one that responds, which may be a Unix socket", SOON, async (t) => {
@@ -319,7 +319,7 @@ test("if another member responds at a peer's source address, the peer's own addr
   const calledAt = performance.now();
   b.transport.setPeers([a.address]);
   await a.untilReport(`up ${b.id}`);
-  assert.ok(performance.now() - calledAt < 2_400, "after a refusal, a link waits for 2.5 to 5 s");
+  assert.ok(performance.now() - calledAt < 2_400, "after a rejection, the redial would wait 2.5 to 5 s");
   assert.deepEqual(a.reports, [`up ${b.id}`]);
 });
 
@@ -333,7 +333,7 @@ test("a member's name is resolved again as soon as a dial fails", SOON, async (t
   address = "127.0.0.1";
   const changedAt = performance.now();
   await a.untilReport(`up ${b.id}`);
-  assert.ok(performance.now() - changedAt < 5_000, "the next regular look-up comes after 30 s");
+  assert.ok(performance.now() - changedAt < 5_000, "the next periodic lookup would take 30 s");
 });
 
 test("if one direction breaks, the other stays up", SOON, async (t) => {
@@ -640,7 +640,7 @@ test("a member that rejects and then dials is redialed immediately, even if its 
   const refusedAt = performance.now();
   listener.peers[0]!.say("control", encodeRefusal("joining: not yet"));
   await eventually(() => listener.peers.length === 2);
-  assert.ok(performance.now() - refusedAt < 2_400, "without the call, the next dial comes after 2.5 s at the earliest");
+  assert.ok(performance.now() - refusedAt < 2_400, "without the peer's dial, the redial would wait at least 2.5 s");
 });
 
 test("a rejection's reason is always shown as one line", SOON, async (t) => {

@@ -191,7 +191,7 @@ class TcpLinks implements TcpTransport {
     for (const [id, peer] of this.#peers) {
       if (wanted.get(id) === peer.address) continue;
       this.#peers.delete(id);
-      const reason = wanted.has(id) ? "its address has changed" : "it is no peer any more";
+      const reason = wanted.has(id) ? "the peer's address changed" : "no longer a peer";
       // If only the address has changed, the peer's inbound connections stay open.
       if (!wanted.has(id)) this.#listener?.closeMember(id, reason);
       peer.consensus?.close(reason);
@@ -210,7 +210,7 @@ class TcpLinks implements TcpTransport {
     const link = lane === "snapshot" ? peer?.snapshot : peer?.consensus;
     let bytes = 0;
     for (const part of frame) bytes += part.byteLength;
-    assert(bytes > 0, "a frame has at least its type");
+    assert(bytes > 0, "a frame must contain at least its type");
     if (link !== undefined && bytes <= this.#limits.frameBytesMax && link.send(lane, frame, written)) return true;
     const meter = this.#meters.get(to);
     if (meter !== undefined) meter.sendFailures++;
@@ -247,7 +247,7 @@ class TcpLinks implements TcpTransport {
   }
 
   setTls(tls: TlsConfig): void {
-    assert(this.#tls !== undefined, "only an encrypted transport takes new certificates");
+    assert(this.#tls !== undefined, "certificates can be reloaded only on a TLS transport");
     this.#tls = createDialTls(tls);
     this.#listener?.setTls(tls);
   }
@@ -255,8 +255,7 @@ class TcpLinks implements TcpTransport {
   linkCondition(peer: MemberId): LinkCondition | undefined {
     const known = this.#peers.get(peer);
     if (known === undefined) return undefined;
-    if (known.consensus === undefined)
-      return { up: false, lastFailure: `its address ${JSON.stringify(known.address)} cannot be dialled` };
+    if (known.consensus === undefined) return { up: false, lastFailure: `cannot dial address ${JSON.stringify(known.address)}` };
     return { up: known.consensus.isUp, lastFailure: known.consensus.lastFailure };
   }
 
@@ -271,8 +270,8 @@ class TcpLinks implements TcpTransport {
     const peers = [...this.#peers.values()];
     this.#peers.clear();
     for (const peer of peers) {
-      peer.consensus?.close("this side is closing");
-      peer.snapshot?.close("this side is closing");
+      peer.consensus?.close("the transport is closing");
+      peer.snapshot?.close("the transport is closing");
     }
     this.#resolver.close();
     const closed = this.#listener?.close();
@@ -339,8 +338,7 @@ class TcpLinks implements TcpTransport {
     const ip = addresses.find((address) => isIP(address) === 4) ?? addresses[0];
     const problem = this.#resolver.problem(host);
     this.#resolver.release(host);
-    if (ip === undefined)
-      throw invalidArgument("peer.listen", `the address of ${host} is not known: ${problem ?? "it has none"}`);
+    if (ip === undefined) throw invalidArgument("peer.listen", `cannot resolve ${host}: ${problem ?? "no addresses"}`);
     return ip;
   }
 

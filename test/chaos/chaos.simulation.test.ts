@@ -17,7 +17,7 @@ async function runShortly(t: TestContext, options: Pick<RunOptions, "seed" | "ne
   );
   const write = history.operations.findLast(({ body, outcome }) => body.kind === "put" && outcome === "ok");
   assert.ok(write !== undefined && faults.length > 0);
-  assert.ok(snapshots.begun > 0, "the member that has joined needed a snapshot");
+  assert.ok(snapshots.begun > 0, "the joining member needed a snapshot");
 
   // The same run must fail if an acknowledged write is missing from the data.
   history.operations.push({ ...write, body: { kind: "put", key: "key/0", value: "lost", ttlMs: undefined } });

@@ -122,12 +122,12 @@ const broken: readonly (readonly [what: string, found: RegExp, plant: (run: Draf
     ({ changes }) => void (changes[5]!.events = [put("key/0", "a")]),
   ],
   [
-    "a write has happened twice",
+    "a write is applied twice",
     /puts a value a second time/,
     ({ changes }) => void changes.push({ revision: 8, events: [put("key/0", "b")] }),
   ],
   [
-    "a read has an old value",
+    "a read returns a stale value",
     /older than one that came before/,
     ({ history }) => {
       const values = [{ key: "key/0", value: "a", modRevision: 2, createRevision: 2, version: 1 }];
@@ -136,7 +136,7 @@ const broken: readonly (readonly [what: string, found: RegExp, plant: (run: Draf
     },
   ],
   [
-    "a swap has overwritten an element of a list",
+    "a swap overwrites a list element",
     /lists: revision 4 makes "two" of "one"/,
     ({ history, changes }) => {
       changes[2]!.events = [put("list/0", "two")];
@@ -146,11 +146,11 @@ const broken: readonly (readonly [what: string, found: RegExp, plant: (run: Draf
       };
     },
   ],
-  ["the bank has lost money", /hold 499 of 500/, adding(put("txn/account/0", "500#a"), put("txn/account/0", "499#b"))],
-  ["a retry has counted twice", /from 1 to 3/, adding(put("txn/counter/0", "1#a"), put("txn/counter/0", "3#b"))],
-  ["a retry has appended twice", /an element is there twice/, adding(put("list/0", "one two two"))],
-  ["a lock is taken while it is held", /token 12 holds lock.0 together/, adding(...HANDOVER, put("lock/0/holder", "C"))],
-  ["an old token writes", /token 8 writes at revision 12/, adding(...HANDOVER, put("lock/0/register", "A:2"))],
+  ["the bank loses money", /hold 499 of 500/, adding(put("txn/account/0", "500#a"), put("txn/account/0", "499#b"))],
+  ["a retry increments twice", /from 1 to 3/, adding(put("txn/counter/0", "1#a"), put("txn/counter/0", "3#b"))],
+  ["a retry appends twice", /an element is there twice/, adding(put("list/0", "one two two"))],
+  ["a lock is acquired while it is held", /token 12 holds lock.0 together/, adding(...HANDOVER, put("lock/0/holder", "C"))],
+  ["a stale fencing token writes", /token 8 writes at revision 12/, adding(...HANDOVER, put("lock/0/register", "A:2"))],
   [
     "two holders rely on one lock at the same time",
     /token 11 holds lock.0 together/,
@@ -161,18 +161,18 @@ const broken: readonly (readonly [what: string, found: RegExp, plant: (run: Draf
     },
   ],
   [
-    "a lease never ends",
+    "a lease never expires",
     /a lease has not ended/,
     ({ history }) => void history.leases.push({ ...history.leases[0]!, key: "key/0", value: "b" }),
   ],
-  ["a watch lacks an event", /the watch missed revision 7/, ({ history }) => void history.watches[0]!.batches.pop()],
+  ["a watch misses an event", /the watch missed revision 7/, ({ history }) => void history.watches[0]!.batches.pop()],
   [
     "a lease had ended while its holder relied on it",
     /a lease had ended while its holder relied on it/,
     ({ history }) => void (history.leases[0]!.heldAt = 1_200),
   ],
   [
-    "a lease has expired early",
+    "a lease expires early",
     /a lease has expired before its time/,
     ({ history }) => void (history.leases[0] = { ...history.leases[0]!, ttlMs: 2_000 }),
   ],

@@ -101,7 +101,7 @@ function checkLists(operations: readonly Operation[], changes: readonly DataChan
   for (const { body, outcome } of operations) {
     if (body.kind !== "compareAndSwap" || !body.key.startsWith(LISTS) || outcome !== "ok" || body.swapped !== true) continue;
     const element = body.value.split(" ").at(-1) ?? "";
-    if (!present.has(element)) throw new CheckFailure("lists", `${element} was acknowledged and is not in ${body.key}`);
+    if (!present.has(element)) throw new CheckFailure("lists", `${element} was acknowledged but is missing from ${body.key}`);
   }
 }
 
@@ -142,7 +142,7 @@ function checkLeases(
     }
     const endedAt = appliedAt[end.revision]!;
     if (endedAt < lease.heldAt) fail("a lease had ended while its holder relied on it");
-    if (end.cause === "revocation" && lease.revokedAt > endedAt) fail("a lease was revoked before anybody had asked for it");
+    if (end.cause === "revocation" && lease.revokedAt > endedAt) fail("a lease was revoked before any client requested it");
     if (end.cause === "expiry" && endedAt < lease.grantedAt + lease.ttlMs - ROUNDING_MS)
       fail("a lease has expired before its time");
   }

@@ -158,7 +158,7 @@ export class ChaosClients {
     const who = { client: isThroughPort ? `${client} (etcd)` : client, node: `${asked.name}/${node?.pid}`, body, consistency };
     return recordCall(this.history.operations, who, async () => {
       if (node === undefined)
-        throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${asked.name} does not run` });
+        throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${asked.name} is not running` });
       return isThroughPort
         ? this.#port(asked).perform(body, consistency)
         : node.ask<Performed>({ kind: "perform", body, consistency });
@@ -386,7 +386,7 @@ export class ChaosClients {
 
   async #follow(prefix: string): Promise<void> {
     const record: WatchRecord = {
-      watcher: `watch of ${prefix}`,
+      watcher: `watch on ${prefix}`,
       node: "any",
       prefix,
       fromRevision: 2,

@@ -84,7 +84,7 @@ export class EtcdPort {
         return { revision: header!.revision, count, values: kvs.map((kv) => valueOf("", kv)) };
       }
       default:
-        throw new RangeError(`${body.kind} is not made through this port`);
+        throw new RangeError(`${body.kind} is not supported by the etcd client`);
     }
   }
 

@@ -146,11 +146,11 @@ export class Faults {
     const isChange = kind in this.#changes;
     const changesOver = changes.ended;
     const snapshotsOver = members.snapshots("begun") - members.all.filter(({ isReceiving }) => isReceiving).length;
-    this.#note(`${kind}: begins`);
+    this.#note(`${kind}: started`);
     if (isChange) changes.begun += 1;
     const hasHappened = await fault();
     if (isChange) changes.ended += 1;
-    this.#note(`${kind}: ${hasHappened ? "is over" : "was not possible"}`);
+    this.#note(`${kind}: ${hasHappened ? "healed" : "skipped"}`);
     if (!hasHappened) return;
     this.happened.push({ kind, metChange: changes.begun > changesOver, metSnapshot: members.snapshots("begun") > snapshotsOver });
   }
@@ -184,7 +184,7 @@ export class Faults {
 
   #kill(victims: readonly ChaosMember[], ms: number): Promise<boolean> {
     return this.#with(victims, async (members) => {
-      this.#note(`kills ${members.map(({ name }) => name).join(", ")}`);
+      this.#note(`killing ${members.map(({ name }) => name).join(", ")}`);
       await Promise.all(members.map((member) => member.kill()));
       await this.#wait(ms);
       await Promise.all(members.map((member) => member.start()));
@@ -195,7 +195,7 @@ export class Faults {
   #pause(victim: ChaosMember, ms: number): Promise<boolean> {
     return this.#with([victim], async () => {
       if (victim.node === undefined) return false;
-      this.#note(`pauses ${victim.name}`);
+      this.#note(`pausing ${victim.name}`);
       victim.pause();
       await this.#wait(ms);
       victim.resume();
@@ -210,7 +210,7 @@ export class Faults {
     const victim = random.chance(0.5) ? this.#leader(random) : this.#victim(random);
     return this.#with([victim], async () => {
       if (victim.node === undefined) return false;
-      this.#note(`the disk of ${victim.name}: ${fault} ${syncMs}`);
+      this.#note(`disk fault on ${victim.name}: ${fault} ${syncMs}`);
       victim.breakDisk(fault, syncMs);
       await this.#wait(ms);
       await victim.mendDisk();
@@ -255,7 +255,7 @@ export class Faults {
   async #join(): Promise<boolean> {
     const stranger = this.#members.all.find(({ isWanted, isTaken }) => !isWanted && !isTaken);
     if (stranger === undefined) return false;
-    this.#note(`${stranger.name} joins`);
+    this.#note(`${stranger.name} is joining`);
     stranger.isWanted = true;
     await this.#enter(stranger);
     return true;
@@ -289,7 +289,7 @@ export class Faults {
       if (this.#wiped?.isWanted === true && this.#wiped.status?.isReady !== true) return false;
       const configuration = await this.#members.ask<SeenMembers>({ kind: "members" });
       if ((configuration?.members.filter(({ role }) => role === "voter").length ?? 0) < MEMBERS_MIN) return false;
-      this.#note(`wipes the disk of ${victim.name}`);
+      this.#note(`wiping the disk of ${victim.name}`);
       this.#wiped = victim;
       await victim.wipe();
       return true;

@@ -29,7 +29,7 @@ test(
       t.diagnostic(
         `${operations} operations, ${unknown} of unknown outcome, ${clients.acknowledgedWrites} acknowledged writes, revision ${revision}`,
       );
-      judge("service after kill -9 of the leader", times, (line) => t.diagnostic(line));
+      judge("failover after kill -9 of the leader", times, (line) => t.diagnostic(line));
       for (const node of cluster.nodes) await node.close();
     });
   },

@@ -9,29 +9,31 @@ import { whyNoNamespaces } from "./namespace-network.ts";
 import type { NetworkKind } from "./network.ts";
 import { runChaos, RunFailure, type RunResult } from "./run.ts";
 
-const USAGE = `usage: npm run chaos -- [OPTIONS]
-
-Runs clusters of real processes, breaks them, and checks what they promise.
-
-  --minutes M    runs one cluster after another for so long (default 1)
-  --seed S       the first seed (default: random). The next cluster has S + 1. The
-                 seed decides which faults come, how long they last and whom they hit
-  --seconds N    how long each cluster has faults (default 30)
-  --megabytes N  how large the data are, and so each snapshot (default 16)
-  --proxy        uses the proxy even if the machine allows network namespaces
-  --help         prints this text
-
-Processes are killed and paused. Disks are slow, full or failing for the engine
-alone. Members join and leave, and lose their disks. Links are cut, held and slowed
-down. For that each member gets a network namespace, if this is Linux with iproute2
-and you are root or may make user namespaces. The machine's own network is not
-changed. Elsewhere the links go through a proxy in this program.
-
-Exit codes:
-  0    all promises were kept
-  2    an option is wrong
-  129  a promise was broken. The directory with the data and the logs is kept
-`;
+const USAGE = [
+  "usage: npm run chaos -- [OPTIONS]",
+  "",
+  "Runs clusters of real processes, injects faults, and checks their guarantees.",
+  "",
+  "  --minutes M    total time to keep starting clusters (default 1)",
+  "  --seed S       first seed (default: random); the next cluster uses S + 1. The seed",
+  "                 determines the faults, their durations and their targets",
+  "  --seconds N    duration of fault injection per cluster (default 30)",
+  "  --megabytes N  size of the data, and thus of each snapshot (default 16)",
+  "  --proxy        use the proxy even if network namespaces are available",
+  "  --help         print this help",
+  "",
+  "Processes are killed and paused. Disks become slow, full or faulty, for the engine",
+  "only. Members join, leave and lose their disks. Peer connections are cut, stalled",
+  "and throttled. Each member gets its own network namespace on Linux with iproute2,",
+  "if you are root or can create user namespaces. The host's network is not changed.",
+  "Otherwise, peer connections go through a built-in proxy.",
+  "",
+  "Exit status:",
+  "  0    all guarantees held",
+  "  2    invalid option",
+  "  129  a guarantee was violated; the directory with the data and logs is kept",
+  "",
+].join("\n");
 
 interface Arguments {
   readonly minutes: number;
@@ -76,7 +78,7 @@ function describe(seed: number, { history, changes, faults, snapshots }: RunResu
   );
   const batches = watches.reduce((sum, watch) => sum + watch.batches.length, 0);
   return [
-    `seed ${seed}: all promises were kept`,
+    `seed ${seed}: all guarantees held`,
     `  ${operations.length} operations (${outcomes.join(", ")}), ${changes.length} revisions, ${batches} watch batches`,
     `  ${faults.length} faults, ${snapshots.begun} snapshot transfers (${snapshots.installed} installed)`,
   ].join("\n");
@@ -94,12 +96,12 @@ function describeFaults(faults: readonly FaultRecord[]): string {
       own.filter((fault) => fault.metSnapshot).length,
     ]);
   });
-  return [line("fault", ["times", "with a change", "with a snapshot"]), ...lines].join("\n");
+  return [line("fault", ["times", "during a change", "during a snapshot"]), ...lines].join("\n");
 }
 
 /** Selects the network implementation and prints the choice. */
 async function chooseNetwork(wantsProxy: boolean): Promise<NetworkKind> {
-  const obstacle = wantsProxy ? "--proxy is given" : await whyNoNamespaces();
+  const obstacle = wantsProxy ? "--proxy was specified" : await whyNoNamespaces();
   process.stdout.write(obstacle === undefined ? "network: namespaces\n" : `network: proxy (no namespaces: ${obstacle})\n`);
   return obstacle === undefined ? "namespaces" : "proxy";
 }
@@ -127,11 +129,11 @@ async function main(words: readonly string[]): Promise<number> {
       process.stdout.write(`${describe(seed, result)}\n`);
     } catch (error) {
       if (!(error instanceof RunFailure)) throw error;
-      process.stdout.write(`${error.message}\nverdict: a promise was broken\n`);
+      process.stdout.write(`${error.message}\nverdict: a guarantee was violated\n`);
       return 129;
     }
   }
-  process.stdout.write(`${describeFaults(faults)}\nverdict: all promises were kept\n`);
+  process.stdout.write(`${describeFaults(faults)}\nverdict: all guarantees held\n`);
   return 0;
 }
 

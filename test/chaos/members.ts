@@ -120,11 +120,11 @@ export class ChaosMember {
     try {
       await node.start();
       if (this.#node === node && node.isRunning) this.#isOpen = true;
-      note(`${this.name} is open`);
+      note(`${this.name} opened`);
     } catch (error) {
       const text = String(error);
-      note(`${this.name} did not open: ${text}`);
-      if (!text.includes("(SIGKILL)") && !mayFail) onFinding(`${this.name} did not open: ${text}`);
+      note(`${this.name} failed to open: ${text}`);
+      if (!text.includes("(SIGKILL)") && !mayFail) onFinding(`${this.name} failed to open: ${text}`);
     }
   }
 
@@ -196,15 +196,14 @@ export class ChaosMember {
     if (node === undefined) return undefined;
     if (!node.isRunning) {
       this.#isOpen = false;
-      this.#all.onFinding(`the process of ${this.name} has ended by itself`);
+      this.#all.onFinding(`the process of ${this.name} exited unexpectedly`);
       return undefined;
     }
     const status = await Promise.race([node.ask<MemberStatus>({ kind: "status" }).catch(() => undefined), sleep(LOOK_MS)]);
     if (status === undefined || node !== this.node) return undefined;
     this.status = status;
     const { failure } = status;
-    if (failure !== undefined && !this.#mayFail)
-      this.#all.onFinding(`${this.name} has stopped: ${failure.code} ${failure.message}`);
+    if (failure !== undefined && !this.#mayFail) this.#all.onFinding(`${this.name} stopped: ${failure.code} ${failure.message}`);
     return status;
   }
 }

@@ -99,7 +99,7 @@ export class NamespaceNetwork implements ChaosNetwork {
 
 /** Tries every command once. Returns why this host cannot use namespaces, or undefined if it can. */
 export async function whyNoNamespaces(): Promise<string | undefined> {
-  if (process.platform !== "linux") return "only Linux has them";
+  if (process.platform !== "linux") return "network namespaces require Linux";
   let network: NamespaceNetwork | undefined;
   try {
     network = await NamespaceNetwork.open(["a", "b"], tmpdir());

@@ -42,7 +42,7 @@ export interface RunResult {
 /** A run found a violation. Its directory holds the data, the logs and the history. */
 export class RunFailure extends Error {
   constructor(finding: unknown, seed: number, directory: string) {
-    super(`seed ${seed}: ${String(finding)}\nThe data, the logs and all calls are in ${directory}`, { cause: finding });
+    super(`seed ${seed}: ${String(finding)}\nThe data, logs and call history are in ${directory}`, { cause: finding });
     this.name = "RunFailure";
   }
 }
@@ -116,7 +116,7 @@ class Run {
     for (const until = performance.now() + seconds * 1_000; performance.now() < until && this.#findings.length === 0;)
       await sleep(LOOK_MS);
     await faults.end();
-    this.note("all faults are over");
+    this.note("all faults healed");
     await this.#recover(members);
     await clients.stop();
     const changes = await this.#settle(members, clients);
@@ -150,7 +150,7 @@ class Run {
       if (result !== undefined && result !== false) return result;
       await sleep(LOOK_MS);
     }
-    throw new CheckFailure("recovery", `${what}: not within ${RECOVERY_MS / 1_000} s after the last fault`);
+    throw new CheckFailure("recovery", `timed out ${RECOVERY_MS / 1_000} s after the last fault, waiting until ${what}`);
   }
 
   /** If the members could bypass network faults, a run would pass without proving anything. */
@@ -158,7 +158,7 @@ class Run {
     const directions = wanted.flatMap((from) => wanted.filter((to) => to !== from).map((to) => [from.name, to.name] as const));
     await network.withFault({ kind: "held" }, directions, async () => {
       const isWritten = await Promise.race([this.#write(wanted[0]!), sleep(HELD_MS, false)]);
-      if (isWritten) throw new CheckFailure("network", "a write was acknowledged although all links were held");
+      if (isWritten) throw new CheckFailure("network", "a write was acknowledged while all peer traffic was blocked");
     });
   }
 
@@ -185,14 +185,14 @@ class Run {
       const { outcome, body } = await clients.call("last", { kind: "range", prefix, limit: 0 });
       return outcome === "ok" && body.kind === "range" && (body.values ?? []).every(({ key }) => key.endsWith("/register"));
     };
-    for (const prefix of [LOCKS, LEASED]) await this.#until("all leases have ended", () => isEmpty(prefix));
+    for (const prefix of [LOCKS, LEASED]) await this.#until("all leases have expired", () => isEmpty(prefix));
     const revision = await this.#until("the data can be read", async () => {
       const { revision } = await clients.call("last", { kind: "range", prefix: "key/", limit: 0 });
       return revision;
     });
     const late = await clients.finishWatches(revision, RECOVERY_MS);
     if (late.length > 0)
-      throw new CheckFailure("watch", `${late.map(({ watcher }) => watcher).join(", ")} did not get everything in time`);
+      throw new CheckFailure("watch", `${late.map(({ watcher }) => watcher).join(", ")} did not catch up in time`);
     const nodes = members.wanted.flatMap(({ name, node }) => (node === undefined ? [] : [{ name, node }]));
     const hashes = new Map<string, number>();
     for (const { name, node } of nodes) {

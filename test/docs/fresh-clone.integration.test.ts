@@ -21,7 +21,7 @@ function cloneInto(directory: string): void {
     if (file !== "" && existsSync(path.join(ROOT, file))) cpSync(path.join(ROOT, file), path.join(directory, file));
 }
 
-const skip = process.platform === "win32" && "the commands are for a POSIX shell";
+const skip = process.platform === "win32" && "the commands require a POSIX shell";
 
 test("the README's commands work as written in a fresh clone", { skip, timeout: 600_000 }, async (context) => {
   assert.ok(await isPortFree(2379), "this test needs port 2379: stop the server that listens there");

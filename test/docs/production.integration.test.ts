@@ -15,13 +15,13 @@ import { until } from "../../src/host/test/until.ts";
 import { repoPath } from "../support/paths.ts";
 
 const page = readFileSync(repoPath("docs/production.md"), "utf8");
-const skip = process.platform === "linux" ? false : "only Linux has 127.0.0.2 without being told to";
+const skip = process.platform === "linux" ? false : "only Linux routes 127.0.0.2 by default";
 
 /** Returns the first code block in the given language under a heading. */
 function blockOf(heading: string, language: string): string {
   const section = page.split(/^## /m).find((text) => text.startsWith(`${heading}\n`)) ?? "";
   const found = new RegExp(`^\`\`\`${language}\\n([\\s\\S]*?)^\`\`\`$`, "m").exec(section)?.[1];
-  assert.ok(found !== undefined, `${heading} has a block of ${language}`);
+  assert.ok(found !== undefined, `${heading} has a ${language} block`);
   return found;
 }
 

@@ -79,13 +79,15 @@ test(
       const began = performance.now();
       await nodes.get(name)!.ask({ kind: "leader" });
       const ms = Math.round(performance.now() - began);
-      t.diagnostic(`found at ${ip} after ${ms} ms`);
+      t.diagnostic(`rediscovered at ${ip} after ${ms} ms`);
       assert.ok(ms < FOUND_MS_MAX, `${ms} ms`);
     };
 
-    await t.test("by its call, while the name still gives the old IP", async () => isFoundAt((await move()).ip));
+    await t.test("from its inbound connection, while the name still resolves to the old IP", async () =>
+      isFoundAt((await move()).ip),
+    );
 
-    await t.test("by the changed hosts file, if it does not listen at the IP that it calls from", async () => {
+    await t.test("from the changed hosts file, if it does not listen on its source IP", async () => {
       const { ip, namespace } = await move();
       const second = ip.replace(/2$/, "3");
       await namespace.run([`ip address add ${second}/24 dev eth0`]);

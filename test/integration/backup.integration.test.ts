@@ -54,7 +54,7 @@ test("a backup under write load restores to the state of its revision", { timeou
   const during = written.length;
   stopped = true;
   await Promise.all(writers);
-  assert.ok(during > before, "writes go on during the backup");
+  assert.ok(during > before, "writes continue during the backup");
 
   const { description, keys } = await inspectBackup(createReadStream(file));
   const { revision } = description;

@@ -30,19 +30,19 @@ test(
 
       const blocked = leader.ask({ kind: "block", ms: 10_000 });
       const [throughFollower] = await Promise.all([load(followers[0] as TestNode, 9_500, "a/"), blocked]);
-      t.diagnostic(told("through a follower, the leader's main thread blocked", throughFollower));
+      t.diagnostic(told("through a follower, with the leader's main thread blocked", throughFollower));
       assert.equal(throughFollower.failed, 0);
-      assert.ok(throughFollower.writes > 100, "writes go on through the follower");
+      assert.ok(throughFollower.writes > 100, "writes continue through the follower");
       assert.deepEqual(await leadershipSeenBy(cluster.nodes), before);
 
       const pinned = pinToOneCore(leader);
       t.diagnostic(
         pinned
           ? "all threads of the leader's process on one core"
-          : "taskset is not there: the leader's threads were not kept on one core",
+          : "taskset is unavailable: the leader's threads were not pinned to one core",
       );
       const [hashed] = await Promise.all([load(leader, 29_000, "b/"), leader.ask({ kind: "hash", inFlight: 8, ms: 30_000 })]);
-      t.diagnostic(told("in the leader, eight hashes in flight", hashed));
+      t.diagnostic(told("on the leader, with eight hashes in flight", hashed));
       assert.equal(hashed.failed, 0);
       assert.deepEqual(await leadershipSeenBy(cluster.nodes), before);
       assert.ok(hashed.p99Ms < 50, `p99 of writes was ${hashed.p99Ms.toFixed(1)} ms`);
@@ -55,7 +55,7 @@ test("a node works while the pool's only thread is permanently blocked", { timeo
     for (const node of cluster.nodes) await node.ask({ kind: "blockPool", threads: 4 });
     const leader = await cluster.leader();
     const result = await load(leader, 2_000, "a/");
-    t.diagnostic(told("pool blocked everywhere", result));
+    t.diagnostic(told("thread pool blocked on every node", result));
     assert.equal(result.failed, 0);
     assert.ok(result.writes > 50);
     // A node that starts with its pool blocked can also open its files and reach its peers.

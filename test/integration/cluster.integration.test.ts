@@ -23,7 +23,7 @@ test(
         const others = cluster.nodes.filter((node) => node !== leader);
         const stoppedAt = performance.now();
         leader.signal("SIGSTOP");
-        t.diagnostic(`service after SIGSTOP of the leader: ${(await untilService(clients, others, stoppedAt)).toFixed(0)} ms`);
+        t.diagnostic(`failover after SIGSTOP of the leader: ${(await untilService(clients, others, stoppedAt)).toFixed(0)} ms`);
         // These reads queue up at the stopped process after the others have written. A node that
         // served them from an expired lease would return stale data.
         for (let i = 0; i < 20; i += 1) {
@@ -68,7 +68,7 @@ test(
       await clients.stop();
       const { operations, unknown } = await clients.check(cluster.nodes);
       t.diagnostic(`${operations} operations, ${unknown} of unknown outcome, ${clients.acknowledgedWrites} acknowledged writes`);
-      judge("service after all three were killed, from a majority being up", times, (line) => t.diagnostic(line));
+      judge("recovery after all three were killed, measured from when a quorum is up", times, (line) => t.diagnostic(line));
     });
   },
 );

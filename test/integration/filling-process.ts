@@ -12,7 +12,7 @@ const REFUSALS_MIN = 3_000;
 const MS_MAX = 60_000;
 
 const dataDir = process.argv[2];
-if (dataDir === undefined) throw new Error("a data directory is wanted");
+if (dataDir === undefined) throw new Error("a data directory is required");
 const engine = await Engine.open({ dataDir, unsafeNoFsync: true });
 const failures: Record<string, number> = {};
 let refused = 0;

@@ -35,7 +35,7 @@ test(
         busy.ask<StillHeld>({ kind: "blockHolding", ms: BLOCK_MS }),
         hanging.ask<StillHeld>({ kind: "blockHolding", ms: BLOCK_MS }),
       ]);
-      t.diagnostic(`after ${BLOCK_MS} ms: ${kept.remainingMs.toFixed(0)} ms left where it was kept`);
+      t.diagnostic(`after ${BLOCK_MS} ms: the surviving lease has ${kept.remainingMs.toFixed(0)} ms left`);
       assert.equal(kept.thrown, undefined);
       assert.ok(kept.remainingMs > 0 && kept.remainingMs < TTL_MS);
       assert.deepEqual(lost, { remainingMs: 0, thrown: "LOST" });
@@ -66,7 +66,10 @@ const clockSetBy = (file: string): string => `
 
 test(
   "a lease survives its holder's wall clock jumping an hour ahead",
-  { timeout: 60_000, skip: process.platform === "linux" ? false : "only on Linux can a node tell this from a suspension" },
+  {
+    timeout: 60_000,
+    skip: process.platform === "linux" ? false : "a node can distinguish a clock jump from a suspend only on Linux",
+  },
   async (t) => {
     const directory = await mkdtemp(path.join(tmpdir(), "d-engine-clock-"));
     t.after(() => rm(directory, { recursive: true, force: true }));
@@ -102,10 +105,10 @@ for (const [nodes, name] of [
       } while (await isThere(await cluster.leader(), "held"));
       const livedMs = performance.now() - heldAt;
       t.diagnostic(`${starts.length} starts in ${livedMs.toFixed(0)} ms`);
-      assert.ok(livedMs >= ttlMs, "the lease lives for its whole time to live");
+      assert.ok(livedMs >= ttlMs, "the lease lasts for its whole TTL");
       // The holder was killed before the first start and has not renewed the lease since.
       const [first = 0, lastToFindIt = first] = [starts[0], starts.at(-2)];
-      assert.ok(lastToFindIt - first < ttlMs, "no start after its time to live finds the lease");
+      assert.ok(lastToFindIt - first < ttlMs, "no restart after the TTL finds the lease");
     });
   });
 }

@@ -22,6 +22,6 @@ test("a watch reads a huge deletion in parts and in bounded memory, yielding to 
   assert.equal(told["isOrdered"], true);
   assert.equal(told["largest"], REVISION_PART_EVENTS);
   assert.equal(told["batches"], Math.ceil(KEYS / REVISION_PART_EVENTS));
-  assert.ok(told["togetherMax"]! <= 2 * REVISION_PART_EVENTS, `${told["togetherMax"]} events in one turn`);
+  assert.ok(told["togetherMax"]! <= 2 * REVISION_PART_EVENTS, `${told["togetherMax"]} events in one iteration`);
   assert.ok(told["grownMb"]! < GROWN_MB_MAX, `${told["grownMb"]} MB`);
 });

@@ -40,7 +40,7 @@ test("single keys are readable during a stalled sync, and everything is readable
     const writing = engine.put("a", "2").then(() => "written");
     while (existsSync(order)) await sleep(5);
     const first = await Promise.race([writing, read().then((kv) => kv?.modRevision)]);
-    assert.equal(first, before?.modRevision, "the read is answered first, and does not show what is not synced");
+    assert.equal(first, before?.modRevision, "the read returns first, without unsynced data");
     await writing;
   }
   assert.equal(logged.filter((message) => message === "a sync of the log was slow").length, 2);

@@ -92,17 +92,17 @@ test(
         assert.equal(
           one.reduce((sum, balance) => sum + balance, 0),
           ACCOUNTS * 1_000,
-          "no money appears or disappears",
+          "no money is created or lost",
         );
         for (const [at, balance] of one.entries()) {
           const certain = 1_000 + moved.certain[at]!;
           assert.ok(
             balance >= certain - moved.perhapsOut[at]!,
-            `${account(at)} holds ${balance}, of at least ${certain} acknowledged`,
+            `${account(at)} has ${balance}, too far below the acknowledged ${certain}`,
           );
           assert.ok(
             balance <= certain + moved.perhapsIn[at]!,
-            `${account(at)} holds ${balance}, of at most ${certain} acknowledged`,
+            `${account(at)} has ${balance}, too far above the acknowledged ${certain}`,
           );
         }
       }

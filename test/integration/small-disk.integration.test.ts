@@ -41,7 +41,7 @@ test(
       const engine = await Engine.open({ dataDir });
       const acknowledged = new Set<string>();
       await engine.put("first", "1");
-      await until("a spare is kept", () => readdirSync(dataDir).includes("spare"));
+      await until("a spare is allocated", () => readdirSync(dataDir).includes("spare"));
       let refusal: EngineError | undefined;
       for (let i = 0; i < 1_000 && refusal === undefined; i++) {
         try {
@@ -54,7 +54,7 @@ test(
         }
       }
       assert.equal(refusal?.mayHaveApplied, false);
-      t.diagnostic(`${acknowledged.size} writes of ${VALUE.length} bytes found room`);
+      t.diagnostic(`${acknowledged.size} writes of ${VALUE.length} bytes fit`);
       assert.equal(engine.state.kind, "full");
       for (let i = 0; i < 20; i++) {
         await engine.delete(`k${i}`);
@@ -63,7 +63,7 @@ test(
       assert.equal((await engine.get("first"))?.text(), "1");
       await assert.rejects(engine.put("x", "1"), { code: "NO_SPACE" });
       rmSync(ballast);
-      await until("there is room again", () => engine.state.kind === "ready");
+      await until("space is available again", () => engine.state.kind === "ready");
       await engine.put("after", VALUE);
       acknowledged.add("after");
       await engine.close();
@@ -99,10 +99,10 @@ test(
           for (; taken < 200; taken++) await engine.put(`k${taken}`, large);
         };
         await assert.rejects(fill(), { code: "NO_SPACE" });
-        t.diagnostic(`${taken} values of a megabyte found room`);
+        t.diagnostic(`${taken} values of 1 MB fit`);
         const { revision } = await engine.delete({ prefix: "k" });
         await engine.maintenance.compact(revision).catch((error: unknown) => assert.ok(EngineError.is(error, "COMPACTED")));
-        await until("there is room again", () => engine.state.kind === "ready");
+        await until("space is available again", () => engine.state.kind === "ready");
         await engine.put("k", large);
         await engine.close();
         engine = await Engine.open({ dataDir });

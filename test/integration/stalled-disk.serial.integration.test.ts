@@ -34,14 +34,14 @@ test(
         );
         assert.ok(!existsSync(order), "the disk has stalled");
         assert.equal(result.failed, 0);
-        assert.ok(result.maxMs < STALL_MS - 1_500, "the other two have acknowledged writes in the meantime");
+        assert.ok(result.maxMs < STALL_MS - 1_500, "the other two members acknowledged writes during the stall");
       };
       await stall("follower", followers[0] as TestNode, leader);
       assert.deepEqual(await leadershipSeenBy(cluster.nodes), before, "there was no election");
       await stall("leader", leader, followers[1] as TestNode);
       const { isLeader, term } = await leader.ask<NodeSummary>({ kind: "status" });
       assert.equal(isLeader, false);
-      assert.equal(term, termBefore + 1, "the leader has handed over once, and nobody has campaigned");
+      assert.equal(term, termBefore + 1, "leadership was transferred once, with no other election");
     });
   },
 );

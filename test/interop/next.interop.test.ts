@@ -36,7 +36,7 @@ async function askNext(directory: string): Promise<string> {
       if (answer !== undefined) return await answer.text();
       await sleep(100); // oxlint-disable-line no-await-in-loop -- the server is starting
     }
-    return "nobody answers";
+    return "no response";
   } finally {
     server.kill("SIGKILL");
     await ended;

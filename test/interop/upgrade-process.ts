@@ -44,7 +44,7 @@ async function write(prefix: string): Promise<void> {
     try {
       await engine.put(key, "written");
       writes++;
-      if ((await engine.get(key)) === undefined) errors.push(`${key} is not there`);
+      if ((await engine.get(key)) === undefined) errors.push(`${key} is missing`);
     } catch (error) {
       errors.push(`${key}: ${String(error)}`);
     }
@@ -63,7 +63,7 @@ async function carryOut(order: UpgradeOrder): Promise<unknown> {
     case "write":
       isWriting = true;
       clients = Array.from({ length: order.clients }, (_, client) => write(`${order.prefix}/${client}`));
-      clients = [...clients, renew().catch((error: unknown) => void errors.push(`a lease: ${String(error)}`))];
+      clients = [...clients, renew().catch((error: unknown) => void errors.push(`lease renewal: ${String(error)}`))];
       return undefined;
     case "stop": {
       isWriting = false;

@@ -54,7 +54,7 @@ class Upgrade {
   /** Asserts that none of the node's calls failed. */
   async stopWriting(node: Node): Promise<void> {
     const { writes, errors } = await node.ask<WrittenSoFar>({ kind: "stop" });
-    assert.deepEqual(errors, [], `calls of ${node.name} failed`);
+    assert.deepEqual(errors, [], `calls on ${node.name} failed`);
     assert.ok(writes > 0, `${node.name} has written something`);
     this.#writes += writes;
   }

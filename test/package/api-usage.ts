@@ -285,11 +285,11 @@ export function exhaustive(batch: WatchBatch): number {
 export function explain(error: AnyEngineError): string {
   switch (error.code) {
     case "OVERLOADED":
-      return `again in ${error.details.retryAfterMs} ms`;
+      return `retry in ${error.details.retryAfterMs} ms`;
     case "UNAVAILABLE":
       return error.details.reason;
     case "TIMEOUT":
-      return error.mayHaveApplied ? "unknown: read before you write again" : "nothing was changed";
+      return error.mayHaveApplied ? "outcome unknown: read before retrying" : "nothing was changed";
     case "CORRUPT":
       // @ts-expect-error Each code has its own details.
       return error.details.retryAfterMs;

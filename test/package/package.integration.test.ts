@@ -57,7 +57,7 @@ function run(
   assert.equal(
     status,
     0,
-    `${command} ${args.join(" ")} ended with ${status}\n${stdout}\n${stderr}\n${error === undefined ? "" : String(error)}`,
+    `${command} ${args.join(" ")} exited with status ${status}\n${stdout}\n${stderr}\n${error === undefined ? "" : String(error)}`,
   );
   return stdout;
 }
@@ -148,7 +148,7 @@ test("the published package contains the library, types and documentation, but n
     "dist/types/index.d.mts",
     "docs/errors.md",
   ])
-    assert.ok(files.includes(wanted), `${wanted} is there`);
+    assert.ok(files.includes(wanted), `${wanted} is published`);
   const manifest = JSON.parse(readFileSync(path.join(installed, "package.json"), "utf8")) as {
     readonly dependencies?: object;
     readonly scripts?: Readonly<Record<string, string>>;
@@ -313,8 +313,8 @@ test("the engine's threads load none of the application's agents and loaders", (
   );
   const agent = `--import=${path.join(directory, "agent.mjs")}`;
   assert.equal(runNode("application.js", { NODE_OPTIONS: agent }), "works\n");
-  assert.equal(readFileSync(loaded, "utf8"), "0\n", "only the main thread loads an agent that is given in NODE_OPTIONS");
+  assert.equal(readFileSync(loaded, "utf8"), "0\n", "only the main thread loads an agent from NODE_OPTIONS");
   rmSync(loaded);
   assert.equal(run(process.execPath, [agent, "application.js"], { cwd: directory }), "works\n");
-  assert.equal(readFileSync(loaded, "utf8"), "0\n", "only the main thread loads an agent that is given as an argument");
+  assert.equal(readFileSync(loaded, "utf8"), "0\n", "only the main thread loads an agent passed as an argument");
 });

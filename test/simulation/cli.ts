@@ -120,9 +120,7 @@ class Totals {
       `${this.seeds} seeds in ${seconds.toFixed(1)} s (${(this.seeds / seconds).toFixed(2)} per s): ${(this.simulatedMs / 3_600_000).toFixed(2)} simulated hours`,
       `(${(this.simulatedMs / 1000 / seconds).toFixed(0)} s per s), ${this.operations} operations, ${this.revisions} revisions, ${this.watched} watch batches, ${this.events} events.`,
       `Faults: ${faults.map(([kind, count]) => `${kind} ${count}`).join(", ") || "none"}.`,
-      ...(this.gaveUp > 0
-        ? [`In ${this.gaveUp} seeds, the second check of each key was ended because it took too many steps.`]
-        : []),
+      ...(this.gaveUp > 0 ? [`The per-key linearizability check reached its step limit in ${this.gaveUp} seeds.`] : []),
     ].join("\n");
   }
 }
@@ -160,12 +158,13 @@ async function run({ seeds, from, minutes, profile, goesOn, isTraced, isMessageT
       if (seed % TWICE_EVERY === 0) {
         // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
         const again = await simulate({ seed, ...options });
-        if (again.traceHash !== result.traceHash) throw new Error(`seed ${seed} does not do the same when it runs again`);
+        if (again.traceHash !== result.traceHash)
+          throw new Error(`seed ${seed} is not deterministic: a second run produced a different trace`);
       }
     } catch (error) {
       console.error(error);
       console.error(
-        `\nseed ${seed} has failed. To see all its events, run: npm run sim -- --seed ${seed} --trace${profile === undefined ? "" : ` --profile ${profile}`}`,
+        `\nseed ${seed} failed. To trace its events, run: npm run sim -- --seed ${seed} --trace${profile === undefined ? "" : ` --profile ${profile}`}`,
       );
       exitCode = error instanceof CheckFailure ? 129 : error instanceof LivenessFailure ? 128 : 127;
       if (!goesOn) break;

@@ -34,7 +34,7 @@ class Checked {
     while (!holds()) {
       assert.ok(
         scheduler.now < deadline,
-        `within a minute: ${this.cluster.nodes.map(({ engine }) => engine?.state.kind).join(" ")}`,
+        `timed out after a minute: ${this.cluster.nodes.map(({ engine }) => engine?.state.kind).join(" ")}`,
       );
       await scheduler.advance(20);
     }
@@ -80,7 +80,7 @@ test("a diverged member is detected, serves none of its data, and is repaired on
   await cluster.scheduler.advance(3 * CHECK_MS);
   assert.ok(
     cluster.nodes.every(({ engine }) => engine?.state.kind === "ready"),
-    "equal data raise no alarm",
+    "identical data raises no alarm",
   );
   checked.damage(follower);
   assert.notEqual(await checked.text(follower, "linearizable"), "a value");
@@ -94,7 +94,7 @@ test("a diverged member is detected, serves none of its data, and is repaired on
   assert.deepEqual((await checked.on(follower, (engine) => engine.maintenance.status())).alarms, ["CORRUPT"]);
   assert.equal(follower.engine!.health().ready, false);
   const known = (): readonly string[] => internalsOf(leader.engine!)!.status.node.corruptMembers;
-  assert.deepEqual(known(), [follower.engine!.memberId], "the others know it too");
+  assert.deepEqual(known(), [follower.engine!.memberId], "the other members know of the divergence");
   await checked.on(leader, (engine) => engine.put("k/8", "later"));
 
   // A restart does not fix it.

@@ -122,7 +122,7 @@ class FoundingSimulation {
       if (node.process?.isPaused === true) this.cluster.resume(node);
       this.cluster.start(node);
     }
-    await this.#until("all members that may take part are ready", () => this.#isFounded());
+    await this.#until("all eligible members are ready", () => this.#isFounded());
     for (const node of nodes) {
       // oxlint-disable-next-line no-await-in-loop -- one after the other
       if (!this.#isRefused(node)) await this.#put(node);
@@ -193,7 +193,7 @@ class FoundingSimulation {
     const { cluster } = this;
     const random = this.#random;
     const other = random.pick(cluster.nodes);
-    cluster.scheduler.note(`strike ${kind} ${node.name}`);
+    cluster.scheduler.note(`fault ${kind} ${node.name}`);
     switch (kind) {
       case "crash":
         cluster.crash(node);
@@ -307,7 +307,7 @@ class FoundingSimulation {
       if (state?.kind === "failed" && this.#isOver && !this.#isRefused(node))
         throw new CheckFailure("founding", `${node.name}: ${state.error.message}`);
       if (state?.kind === "ready" && this.#isRefused(node))
-        throw new CheckFailure("founding", `${node.name} lost its disk and serves`);
+        throw new CheckFailure("founding", `${node.name} is serving although it lost its disk`);
       const error = node.openingError;
       const isUnfinished = EngineError.is(error, "CORRUPT") && error.message.includes("a restore that was not finished");
       if (error !== undefined && !isUnfinished) throw error;
@@ -329,15 +329,18 @@ class FoundingSimulation {
     const { count, ttlMs, dueMs } = machine.leaseColumns();
     const due = Array.from({ length: count }, (_, at) => (dueMs[at] ?? 0) - (ttlMs[at] ?? 0));
     if (machine.appliedIndex !== index || machine.revision !== revision || machine.clockMs !== clockMs)
-      throw new CheckFailure("restored", `${node.name} begins at index ${machine.appliedIndex} and revision ${machine.revision}`);
+      throw new CheckFailure("restored", `${node.name} starts at index ${machine.appliedIndex} and revision ${machine.revision}`);
     if (count !== backup.kv.leaseColumns().count || due.some((since) => since !== clockMs))
-      throw new CheckFailure("restored", `${node.name} begins with ${count} leases since ${due.join(", ")}, at ${clockMs}`);
+      throw new CheckFailure(
+        "restored",
+        `${node.name} starts with ${count} leases renewed at ${due.join(", ")}, expected ${clockMs}`,
+      );
   }
 
   /** Compares the member's data at the backup's revision with the model of the source cluster. */
   async #checkRestored(node: SimNode, { backup, model }: Restored): Promise<void> {
     const { revision } = backup.description;
-    const { kvs } = await this.#settled(`${node.name} is read from`, node.engine!.range({ all: true }, { revision }));
+    const { kvs } = await this.#settled(`${node.name} serves a read`, node.engine!.range({ all: true }, { revision }));
     const found = kvs.map((kv) =>
       [Buffer.from(kv.key).toString(), kv.text(), kv.createRevision, kv.modRevision, kv.version].join(" "),
     );
@@ -349,7 +352,7 @@ class FoundingSimulation {
     if (found.join("\n") !== wanted.join("\n"))
       throw new CheckFailure(
         "restored",
-        `${node.name} holds\n${found.join("\n")}\nas of revision ${revision}, and the backup is of\n${wanted.join("\n")}`,
+        `${node.name} has\n${found.join("\n")}\nat revision ${revision}, but the backup has\n${wanted.join("\n")}`,
       );
   }
 
@@ -377,7 +380,7 @@ class FoundingSimulation {
           const named = founding?.configuration.members.map((member) => `${member.name}:${member.incarnation}`).join(" ");
           return `${node.name}: ${JSON.stringify(node.engine?.state)}, ${phase} as ${incarnation}, cluster ${clusterId} of ${named}`;
         });
-        throw new LivenessFailure(`${what}: not within ${HEAL_MS} ms\n  ${states.join("\n  ")}`);
+        throw new LivenessFailure(`timed out after ${HEAL_MS} ms waiting until ${what}\n  ${states.join("\n  ")}`);
       }
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);

@@ -45,7 +45,7 @@ test("a member that returns with a different disk while the coordinator starts i
   founder.disk.hangAt("found");
   for (const node of cluster.nodes) cluster.start(node);
   await cluster.scheduler.advance(1_000);
-  assert.ok(founder.disk.isHung, "all have accepted");
+  assert.ok(founder.disk.isHung, "all members have accepted the bootstrap");
   cluster.crash(wiped);
   cluster.wipe(wiped);
   cluster.start(wiped);
@@ -249,7 +249,7 @@ for (const { name, edits, options, seedsMax } of CANARIES) {
           return;
         }
       }
-      assert.fail(`not found in ${seedsMax} seeds`);
+      assert.fail(`not detected in ${seedsMax} seeds`);
     } finally {
       await close();
     }

@@ -24,7 +24,7 @@ test("snapshot offers to a follower with a full disk back off, and it accepts on
   };
   const leader = (): SimNode => nodes.find(({ engine }) => engine?.isLeader() === true)!;
   for (const node of nodes) cluster.start(node);
-  await until("all are ready", () => nodes.every(({ engine }) => engine?.state.kind === "ready"));
+  await until("all members are ready", () => nodes.every(({ engine }) => engine?.state.kind === "ready"));
   const behind = nodes.find((node) => node !== leader())!;
   const names = nodes.map(({ name }) => name);
   network.partition(names, [names.filter((name) => name !== behind.name), [behind.name]]);
@@ -47,7 +47,7 @@ test("snapshot offers to a follower with a full disk back off, and it accepts on
     observe?.(from, to, lane, frame);
   };
   await scheduler.advance(20_000);
-  assert.ok(frames < 60, `${frames} frames in 20 seconds, and 600 heartbeats`);
+  assert.ok(frames < 60, `${frames} snapshot frames in 20 seconds (600 heartbeats)`);
   behind.disk.fileSystem.clearFaults();
-  await until("it has all", () => behind.engine!.state.kind === "ready" && !isCutOff());
+  await until("the follower has caught up", () => behind.engine!.state.kind === "ready" && !isCutOff());
 });

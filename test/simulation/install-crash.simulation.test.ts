@@ -50,7 +50,7 @@ class Installation {
     const deadline = scheduler.now + 60_000;
     while (!holds()) {
       if (this.#failure !== undefined) throw this.#failure;
-      assert.ok(scheduler.now < deadline, `within a minute with ${this.#store}`);
+      assert.ok(scheduler.now < deadline, `timed out after a minute with the ${this.#store} store`);
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(1);
     }
@@ -189,7 +189,7 @@ for (const store of ["segments", "memory"] as const) {
     for (let at = 0; at < OPERATIONS_MAX && opened.at(-1) !== "whole"; at++) opened.push(await crashAt(store, at));
     const count = (what: string): number => opened.filter((found) => found === what).length;
     context.diagnostic(
-      `${opened.length - 1} file calls: ${count("old")} opened with the old state, ${count("new")} with the new one`,
+      `${opened.length - 1} file operations: ${count("old")} opened with the old state, ${count("new")} with the new one`,
     );
     assert.equal(opened.at(-1), "whole");
     assert.ok(count("old") > 5 && count("new") > 0);

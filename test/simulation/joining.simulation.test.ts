@@ -46,7 +46,12 @@ function openStranger({ scheduler, network }: SimCluster) {
     onRefused: nothing,
     onQuestion: () => undefined,
   };
-  const link = network.open({ process: stranger, address: "gone:1", hello: () => assert.fail("it is no member"), events });
+  const link = network.open({
+    process: stranger,
+    address: "gone:1",
+    hello: () => assert.fail("an unknown peer sends no hello"),
+    events,
+  });
   return async (asked: SimNode, record: MemberRecord, lost: readonly string[]): Promise<string | undefined> => {
     const question = encodeJoinQuestion({ record, state: undefined, replaces: true, lost, featureLevel: FEATURE_LEVEL });
     let kind: string | undefined;
@@ -104,11 +109,11 @@ test("a newly joined member's address is taken even though the member does not r
   await scheduler.advance(3_000);
   assert.equal(await join("00000000000000bb"), "refused");
   await scheduler.advance(10_000);
-  assert.equal(await join("00000000000000bb"), "wait", "a member that never comes does not keep its address");
+  assert.equal(await join("00000000000000bb"), "wait", "a member that never connects loses its address");
 });
 
 for (const joiners of [0, 2]) {
-  const how = joiners === 0 ? "were founded with it" : "have joined it";
+  const how = joiners === 0 ? "were initial members" : "joined later";
   test(`if a majority of disks is lost, all members report it and what to do, if they ${how}`, async () => {
     const told = new Map<string, string>();
     const cluster = new ObservedCluster({
@@ -133,7 +138,7 @@ for (const joiners of [0, 2]) {
       cluster.wipe(node);
     }
     await cluster.scheduler.advance(5_000);
-    assert.equal(told.size, 0, "their disks may still be there");
+    assert.equal(told.size, 0, "their disks may still exist");
     for (const node of others) cluster.start(node);
     await cluster.scheduler.advance(30_000);
     assert.deepEqual([...told.keys()].toSorted(), ["n1", "n2", "n3"]);

@@ -58,7 +58,7 @@ for (const store of ["segments", "memory"] as const) {
       // A hung follower is offered snapshots, each of which retains the log for ten election
       // timeouts, or 150 writes.
       const bytesMax = 4 * LIMIT_BYTES + (fault === "hung" ? 150 * VALUE.length : 0);
-      assert.ok(bytes > LIMIT_BYTES && bytes < bytesMax, `the leader has kept ${bytes} bytes`);
+      assert.ok(bytes > LIMIT_BYTES && bytes < bytesMax, `the leader retained ${bytes} bytes`);
       if (fault === "full") follower.disk.fileSystem.clearFaults();
       else follower.disk.release();
       await cluster.scheduler.advance(10_000);
@@ -75,5 +75,8 @@ test("a member that cannot apply a long log tail writes no snapshot twice", asyn
   await cluster.scheduler.advance(1_000);
   const { operations } = leader.disk.fileSystem;
   await cluster.scheduler.advance(5_000);
-  assert.ok(leader.disk.fileSystem.operations - operations < 20, `${leader.disk.fileSystem.operations - operations} file calls`);
+  assert.ok(
+    leader.disk.fileSystem.operations - operations < 20,
+    `${leader.disk.fileSystem.operations - operations} file operations`,
+  );
 });

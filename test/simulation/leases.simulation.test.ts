@@ -88,7 +88,7 @@ test("a restarted member knows how much time has passed, even if its log no long
   member.putFor(60, 120);
   for (let i = 0; i < 100; i++) member.call((engine) => engine.put("k", "x".repeat(500)));
   await cluster.scheduler.advance(5_000);
-  assert.ok(cluster.inside(node)!.raft!.firstIndex > termStart, "the log is cut");
+  assert.ok(cluster.inside(node)!.raft!.firstIndex > termStart, "the log has been compacted");
   assert.deepEqual(await member.restart("kill", 40_000), [60, 120]);
   assert.deepEqual(await member.restart("kill", 30_000), [120]);
 });

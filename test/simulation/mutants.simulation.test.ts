@@ -23,7 +23,7 @@ async function findingOf(simulate: Simulate, { profile, seedsMax, likelySeed = 1
 for (const canary of CANARIES) {
   test(`the simulator detects the mutant: ${canary.name}`, async (context) => {
     const found = await schemata.with(canary.edits, (simulate) => findingOf(simulate, canary));
-    assert.ok(found !== undefined, `not found in ${canary.seedsMax} seeds`);
+    assert.ok(found !== undefined, `not detected in ${canary.seedsMax} seeds`);
     context.diagnostic(found);
   });
 }

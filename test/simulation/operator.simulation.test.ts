@@ -20,7 +20,7 @@ async function threeMembers(seed: number): Promise<{ readonly cluster: SimCluste
 async function until(cluster: SimCluster, holds: () => boolean): Promise<void> {
   const deadline = cluster.scheduler.now + 60_000;
   while (!holds()) {
-    assert.ok(cluster.scheduler.now < deadline, "within a minute");
+    assert.ok(cluster.scheduler.now < deadline, "timed out after a minute");
     await cluster.scheduler.advance(10);
   }
 }
@@ -117,7 +117,7 @@ test("followers are notified when the leader's client address changes", async ()
   announce(leader, ["http://here:1"]);
   await until(cluster, () => heard.at(-1)?.[0] === "http://here:1");
   assert.equal(members.length, 2);
-  assert.ok(members[1]! > members[0]!, "the index rises with each change");
+  assert.ok(members[1]! > members[0]!, "the index increases with each change");
 });
 
 test("any member can transfer leadership to any voter, and writes continue", async () => {
@@ -127,7 +127,7 @@ test("any member can transfer leadership to any voter, and writes continue", asy
       assert.equal(await outcomeOf(cluster, from.engine!.cluster.moveLeader(to.memberId)), "done");
       assert.equal(from.engine!.leader()?.id, to.memberId);
       const { value: members } = await from.engine!.watchMembers()[Symbol.asyncIterator]().next();
-      assert.equal(members.leader, to.memberId, "who begins to watch learns the present leader");
+      assert.equal(members.leader, to.memberId, "a new watcher receives the current leader");
       let isWritten = false;
       void nodes[0].engine!.put("k", from.name + to.name).then(() => (isWritten = true));
       await until(cluster, () => isWritten);

@@ -95,7 +95,7 @@ export class Operator {
     const hasMoved = to === undefined ? after?.term !== before?.term : after?.id === to;
     if (!hasMoved)
       throw new CheckFailure(
-        "move of leadership",
+        "leadership transfer",
         `to ${to ?? "anyone"} from ${JSON.stringify(before)}: ${JSON.stringify(after)}`,
       );
   }

@@ -24,10 +24,10 @@ test("the highest-priority voter leads, and regains leadership after an outage",
   assert.equal(leader(), "n3");
   cluster.crash(n3);
   await cluster.scheduler.advance(60_000);
-  assert.equal(leader(), "n1", "it has the highest priority of those that are there");
+  assert.equal(leader(), "n1", "n1 has the highest priority of the available members");
   cluster.start(n3);
   await cluster.scheduler.advance(5_000);
-  assert.equal(leader(), "n1", "the other one may go again soon");
+  assert.equal(leader(), "n1", "n3 may fail again soon");
   await cluster.scheduler.advance(60_000);
   assert.equal(leader(), "n3");
   const before = terms();

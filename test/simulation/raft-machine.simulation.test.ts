@@ -44,7 +44,7 @@ test("state machines are restored from their own snapshots and the leader's, wit
     // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
     restored += (await simulate({ seed, profile: SNAPSHOTS })).restored;
   }
-  assert.ok(restored > 10, `only ${restored} restorations`);
+  assert.ok(restored > 10, `only ${restored} restores`);
 });
 
 test("a seed is deterministic", async () => {
@@ -115,7 +115,7 @@ for (const { name, edits, profile, seedsMax } of CANARIES) {
           return;
         }
       }
-      assert.fail(`not found in ${seedsMax} seeds`);
+      assert.fail(`not detected in ${seedsMax} seeds`);
     } finally {
       await close();
     }

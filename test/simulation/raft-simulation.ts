@@ -114,7 +114,7 @@ class RaftSimulation {
       this.#throwUnexpected();
     };
     for (const node of nodes) scheduler.after(this.#cluster.random.below(200), () => this.#cluster.start(node));
-    await this.#until("the cluster is founded", () => nodes.every((node) => node.engine?.state.kind === "ready"));
+    await this.#until("the cluster is bootstrapped", () => nodes.every((node) => node.engine?.state.kind === "ready"));
     this.#nemesis.begin();
     await scheduler.advance(this.#plan.faultsMs);
     this.#nemesis.end();
@@ -126,7 +126,7 @@ class RaftSimulation {
     this.#stopped = true;
     await scheduler.advance(this.#plan.workload.timeoutMs + 3_000);
     await this.#until(
-      "all members apply the same",
+      "all members have the same applied index",
       () => new Set(healthy().map((node) => this.#cluster.inside(node)?.appliedIndex)).size === 1,
     );
     const lists = await this.#lists(healthy());
@@ -224,13 +224,13 @@ class RaftSimulation {
     const places = new Map(list.map((text, at) => [text, at + 1]));
     if (places.size !== list.length) throw new CheckFailure("exactly once", "a command was applied twice");
     const proposals = new Map(this.#proposals.map((proposal) => [proposal.text, proposal]));
-    for (const text of list) if (!proposals.has(text)) throw new CheckFailure("exactly once", `nobody proposed ${text}`);
+    for (const text of list) if (!proposals.has(text)) throw new CheckFailure("exactly once", `${text} was never proposed`);
     for (const { text, outcome, count } of this.#proposals) {
       const place = places.get(text);
       if (outcome === "refused" && place !== undefined)
-        throw new CheckFailure("exactly once", `${text} was refused, and is there`);
+        throw new CheckFailure("exactly once", `${text} was rejected but applied`);
       if (outcome === "answered" && place !== count)
-        throw new CheckFailure("exactly once", `${text} was answered ${count}, and is ${place}`);
+        throw new CheckFailure("exactly once", `${text} was acknowledged at position ${count} but is at ${place}`);
     }
     this.#checkOrder(list.map((text) => proposals.get(text) as Proposal));
   }
@@ -258,7 +258,7 @@ class RaftSimulation {
       if (event.low < place)
         throw new CheckFailure(
           "linearizability",
-          `a call has place ${event.low}, but place ${place} was answered before it began`,
+          `a call has position ${event.low}, but position ${place} was returned before it started`,
         );
     }
     for (const { ended, count } of this.#readings) {
@@ -291,7 +291,7 @@ class RaftSimulation {
         const states = this.#cluster.nodes.map(
           (node) => `${node.name}: ${JSON.stringify(node.engine?.state ?? node.openingError?.message)}`,
         );
-        throw new LivenessFailure(`${what}: not within ${allowedMs} ms\n  ${states.join("\n  ")}`);
+        throw new LivenessFailure(`timed out after ${allowedMs} ms waiting until ${what}\n  ${states.join("\n  ")}`);
       }
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);

@@ -71,7 +71,7 @@ async function backupOf(seed: number, store: "segments" | "memory"): Promise<Res
   }
   nemesis.end();
   if (failure !== undefined) throw failure;
-  assert.ok(backups.length > 0, "a backup was made");
+  assert.ok(backups.length > 0, "a backup was taken");
   const backup = await loadBackup(pieces(draw.pick(backups)), {
     random: random.split("loading"),
     pause: () => Promise.resolve(),
@@ -95,7 +95,7 @@ for (const store of ["segments", "memory"] as const) {
         // oxlint-disable-next-line no-await-in-loop -- the same
         const { wipes, refused, rounds } = await simulate({ seed: seed * 10 + founding, restored });
         context.diagnostic(
-          `backup of revisions ${compactRevision + 1} to ${revision}: ${wipes} disks lost, ${refused} refused, ${rounds} rounds`,
+          `backup of revisions ${compactRevision + 1} to ${revision}: ${wipes} disks lost, ${refused} members rejected, ${rounds} rounds`,
         );
       }
     }

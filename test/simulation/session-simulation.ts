@@ -194,12 +194,12 @@ class RemoteClient {
           // already acknowledged the first.
           this.#told.repeated++;
           if (came[4] === 0 && !came.equals(answer))
-            this.#fail(new CheckFailure("exactly once", `two answers to number ${sequence}`));
+            this.#fail(new CheckFailure("exactly once", `two different responses to sequence number ${sequence}`));
           return;
         }
         const reader = new ResultReader(results);
         if (!reader.next() || reader.refusal !== undefined) {
-          this.#fail(new CheckFailure("exactly once", `number ${sequence} was refused as ${reader.refusal?.code}`));
+          this.#fail(new CheckFailure("exactly once", `sequence number ${sequence} was rejected with ${reader.refusal?.code}`));
           return;
         }
         answer = came;
@@ -281,7 +281,7 @@ class SessionSimulation {
       if (this.#found !== undefined) throw this.#found;
     };
     for (const node of nodes) scheduler.after(random.below(200), () => this.#cluster.start(node));
-    await this.#until("the cluster is founded", () => nodes.every((node) => node.engine?.state.kind === "ready"));
+    await this.#until("the cluster is bootstrapped", () => nodes.every((node) => node.engine?.state.kind === "ready"));
     const fail = (error: Error): void => void (this.#found ??= error);
     const clients = Array.from(
       { length: CLIENTS },
@@ -295,10 +295,13 @@ class SessionSimulation {
     );
     await scheduler.advance(1_000);
     for (const client of clients) client.isStopped = true;
-    await this.#until("every number is answered", () => clients.every((client) => client.isIdle));
+    await this.#until("every call has a response", () => clients.every((client) => client.isIdle));
     const value = await this.#counter();
     if (value !== this.#told.increments)
-      throw new CheckFailure("exactly once", `${this.#told.increments} were counted, the counter is at ${value}`);
+      throw new CheckFailure(
+        "exactly once",
+        `${this.#told.increments} increments were acknowledged, but the counter is ${value}`,
+      );
     return { traceHash: scheduler.traceHash, ...this.#told };
   }
 
@@ -321,7 +324,7 @@ class SessionSimulation {
     const { scheduler } = this.#cluster;
     const deadline = scheduler.now + HEAL_MS;
     while (!holds()) {
-      if (scheduler.now > deadline) throw new LivenessFailure(`${what}: not within ${HEAL_MS} ms`);
+      if (scheduler.now > deadline) throw new LivenessFailure(`timed out after ${HEAL_MS} ms waiting until ${what}`);
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);
     }

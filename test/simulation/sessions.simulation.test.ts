@@ -24,7 +24,7 @@ for (const [name, profile] of Object.entries({ elections: ELECTIONS, lossy: LOSS
     for (let seed = 1; seed <= 3; seed++) {
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       const { increments, retries, repeated } = await simulate({ seed, profile });
-      context.diagnostic(`seed ${seed}: ${increments} increments, ${retries} retries, ${repeated} answered twice`);
+      context.diagnostic(`seed ${seed}: ${increments} increments, ${retries} retries, ${repeated} duplicate responses`);
       assert.ok(increments > 20 && retries > 10 && repeated > 0);
     }
   });
@@ -102,7 +102,7 @@ test("the simulation detects the mutant: a write overtaken by a snapshot is retr
         return;
       }
     }
-    assert.fail("not found in 10 seeds");
+    assert.fail("not detected in 10 seeds");
   } finally {
     await close();
   }
@@ -121,7 +121,7 @@ for (const { name, edits, profile } of CANARIES) {
           return;
         }
       }
-      assert.fail("not found in 10 seeds");
+      assert.fail("not detected in 10 seeds");
     } finally {
       await close();
     }

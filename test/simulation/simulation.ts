@@ -199,7 +199,7 @@ class Simulation {
     scheduler.note(`plan ${JSON.stringify(this.#plan)}`);
     for (const node of founders) scheduler.after(this.#cluster.random.below(200), () => this.#cluster.start(node));
     if (!this.#plan.isEarly)
-      await this.#until("the cluster is founded", () => founders.every((node) => node.engine?.state.kind === "ready"));
+      await this.#until("the cluster is bootstrapped", () => founders.every((node) => node.engine?.state.kind === "ready"));
     for (const node of nodes.slice(founders.length))
       scheduler.after(this.#cluster.random.below(this.#plan.faultsMs), () => this.#cluster.start(node));
     this.#nemesis.begin();
@@ -241,7 +241,8 @@ class Simulation {
     const allowedMs = Math.max(HEAL_MS_MIN, HEAL_ELECTION_TIMEOUTS * this.#plan.electionTimeoutMs);
     const deadline = scheduler.now + allowedMs;
     while (!holds()) {
-      if (scheduler.now > deadline) throw new LivenessFailure(`${what}: not within ${allowedMs} ms\n  ${this.#states()}`);
+      if (scheduler.now > deadline)
+        throw new LivenessFailure(`timed out after ${allowedMs} ms waiting until ${what}\n  ${this.#states()}`);
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(STEP_MS);
     }
@@ -257,18 +258,18 @@ class Simulation {
   }
 
   async #recover(): Promise<void> {
-    if (this.#plan.removesMembers) await this.#until("all removed members are back", () => this.#removals.isWhole);
+    if (this.#plan.removesMembers) await this.#until("all removed members have rejoined", () => this.#removals.isWhole);
     // An engine that the last fault is still closing also has the state "ready".
     const isReady = ({ engine }: SimNode): boolean => engine?.state.kind === "ready" && !internalsOf(engine)!.context.ended;
     await this.#until("all members are ready", () => this.#healthy().every(isReady));
     if ((this.#plan.joiners > 0 || this.#plan.replacesLostDisks) && this.#plan.membershipEveryMs === undefined)
-      await this.#until("all members vote", () =>
+      await this.#until("all members are voters", () =>
         this.#healthy().every((node) => this.#cluster.inside(node)?.raft?.isVoter() === true),
       );
     const waiting = new Set(this.#healthy());
     for (const node of waiting) this.#finalWrite(node, () => waiting.delete(node));
     await this.#until("every member accepts a write", () => waiting.size === 0);
-    await this.#until("every member knows where the others serve clients", this.#operator.end(this.#healthy()));
+    await this.#until("every member knows the others' client addresses", this.#operator.end(this.#healthy()));
   }
 
   /** Writes through the node, retrying until the write is acknowledged. */
@@ -308,9 +309,9 @@ class Simulation {
     await scheduler.advance(this.#plan.workload.timeoutMs + 3_000);
     const applied = (): readonly number[] => this.#healthy().map((node) => this.#cluster.inside(node)?.appliedIndex ?? 0);
     // Keys keep expiring for a while, each at its own index.
-    await this.#until("all members apply the same", () => new Set(applied()).size === 1);
+    await this.#until("all members have the same applied index", () => new Set(applied()).size === 1);
     await scheduler.advance(2_000);
-    await this.#until("all members apply the same", () => new Set(applied()).size === 1);
+    await this.#until("all members have the same applied index", () => new Set(applied()).size === 1);
     const compared = this.#cluster.observer.compareStates(applied()[0] ?? 0);
     if (compared < this.#healthy().length) throw new LivenessFailure(`only ${compared} members could be compared`);
   }
@@ -336,7 +337,7 @@ class Simulation {
       const begins = this.#cluster.observer.history.readableFrom(Number.POSITIVE_INFINITY);
       if ((watch.compactRevision ?? 0) > begins)
         throw new CheckFailure(
-          "history kept",
+          "history retention",
           `${watch.watcher} got COMPACTED with revision ${watch.compactRevision}, but history begins at ${begins}`,
         );
     }
@@ -359,7 +360,7 @@ class Simulation {
       !this.#nemesis.hasSeenFailure(call, call + timeoutMs);
     const late = this.#workload.operations.find(isLate);
     if (late !== undefined)
-      throw new CheckFailure("answered", `a call had no answer in time:\n  ${JSON.stringify(late).slice(0, 500)}`);
+      throw new CheckFailure("answered", `a call got no response in time:\n  ${JSON.stringify(late).slice(0, 500)}`);
   }
 
   /** No client may be told that history starts later than it does on any member. */
@@ -368,7 +369,10 @@ class Simulation {
     for (const operation of this.#workload.operations) {
       const { told, end } = operation;
       if (told?.code === "COMPACTED" && told.revision > history.readableFrom(end))
-        throw new CheckFailure("history kept", `history begins at ${history.readableFrom(end)}:\n  ${JSON.stringify(operation)}`);
+        throw new CheckFailure(
+          "history retention",
+          `history begins at ${history.readableFrom(end)}:\n  ${JSON.stringify(operation)}`,
+        );
     }
   }
 
@@ -393,8 +397,8 @@ class Simulation {
     for (const node of this.#cluster.nodes) {
       const state = node.engine?.state;
       if (state?.kind === "ready" && this.#nemesis.mustBeRefused.has(node.name))
-        throw new CheckFailure("incarnation", `${node.name} was wiped and serves again`);
-      if (state?.kind === "corrupt") throw new CheckFailure("replicas equal", `${node.name} takes its data for wrong`);
+        throw new CheckFailure("incarnation", `${node.name} is serving again after its disk was wiped`);
+      if (state?.kind === "corrupt") throw new CheckFailure("replicas equal", `${node.name} reports that its data has diverged`);
       if (state?.kind !== "failed") continue;
       const { code } = state.error;
       if (code === "INTERNAL") throw state.error;

@@ -26,7 +26,7 @@ class Stall {
     const { scheduler } = this.cluster;
     const deadline = scheduler.now + 60_000;
     while (!holds()) {
-      assert.ok(scheduler.now < deadline, "within a minute");
+      assert.ok(scheduler.now < deadline, "timed out after a minute");
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(5);
     }
@@ -104,9 +104,9 @@ test("a leader keeps leading and serving reads while its disk takes five seconds
   for (let passed = 0; passed < STALL_MS; passed += 50) {
     for (const each of cluster.nodes.filter((other) => other !== behind)) {
       stall.call(`a read at ${each.name}`, each, (engine) => engine.get("k/1"));
-      stall.call(`a read of the past at ${each.name}`, each, (engine) => engine.get("k/1", { revision: 20 }));
+      stall.call(`a historical read at ${each.name}`, each, (engine) => engine.get("k/1", { revision: 20 }));
     }
-    stall.call("a stale read at the one behind", behind, (engine) => engine.get("k/1", { consistency: "eventual" }));
+    stall.call("an eventual read at the lagging follower", behind, (engine) => engine.get("k/1", { consistency: "eventual" }));
     // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
     await cluster.scheduler.advance(50);
   }

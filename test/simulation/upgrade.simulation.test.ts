@@ -40,7 +40,7 @@ test("the feature level rises while members crash and join, and all members hold
       // oxlint-disable-next-line no-await-in-loop -- seeds run one after the other
       await simulate({ seed, profile: JOINS });
       const [before, after] = [putsByOperation[1]!, putsByOperation[NEXT_PUT]!];
-      t.diagnostic(`seed ${seed}: the members have applied ${before} puts, and ${after} of the next version`);
+      t.diagnostic(`seed ${seed}: the members applied ${before} old-version puts and ${after} new-version puts`);
       if (before > 0 && after > 0) upgrades++;
     }
     // Some runs end before all members are connected.

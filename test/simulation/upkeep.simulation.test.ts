@@ -33,7 +33,7 @@ class Upkept {
     const { scheduler } = this.cluster;
     const deadline = scheduler.now + withinMs;
     while (!holds()) {
-      assert.ok(scheduler.now < deadline, `within ${withinMs} ms: ${this.roles()}`);
+      assert.ok(scheduler.now < deadline, `timed out after ${withinMs} ms: ${this.roles()}`);
       // oxlint-disable-next-line no-await-in-loop -- time goes on step by step
       await scheduler.advance(50);
     }
@@ -75,7 +75,7 @@ test("a learner replaces an unreachable voter, which is removed later", async ()
   const rest = ["n1", "n2", "n3", "n4"].filter((name) => name !== gone.name).join(" ");
   upkept.cluster.crash(gone);
   await upkept.cluster.scheduler.advance(19_000);
-  assert.equal(upkept.roles(), "n1 n2 n3, n4 learns", "it may still come back");
+  assert.equal(upkept.roles(), "n1 n2 n3, n4 learns", "the voter may still return");
   await upkept.until(() => upkept.roles() === `${rest}, ${gone.name} learns`, 4_000);
   await upkept.cluster.scheduler.advance(35_000);
   assert.equal(upkept.roles(), `${rest}, ${gone.name} learns`);
@@ -93,7 +93,7 @@ test("two unreachable voters out of five are demoted, and promoted again when bo
   const gone = cluster.nodes.filter((node) => node !== upkept.leader).slice(0, 2);
   cluster.crash(gone[0]!);
   await cluster.scheduler.advance(40_000);
-  assert.equal(upkept.roles(), "n1 n2 n3 n4 n5", "four voters would bear no more than five with one gone");
+  assert.equal(upkept.roles(), "n1 n2 n3 n4 n5", "four voters tolerate no more failures than five with one down");
   cluster.crash(gone[1]!);
   await upkept.until(() => upkept.roles().endsWith(`${gone[0]!.name} ${gone[1]!.name} learns`));
   // Three voters tolerate one more failure.

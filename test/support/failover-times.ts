@@ -33,5 +33,5 @@ export function judge(what: string, times: readonly number[], report: (line: str
     late.length <= Math.ceil(times.length / 20),
     `${late.length} of ${times.length} took longer than three election timeouts`,
   );
-  assert.ok((sorted.at(-1) ?? 0) <= 10 * ELECTION_TIMEOUT_MS, "service must return within ten election timeouts");
+  assert.ok((sorted.at(-1) ?? 0) <= 10 * ELECTION_TIMEOUT_MS, "writes must resume within ten election timeouts");
 }

@@ -73,7 +73,7 @@ let held: Lease | undefined;
 
 function blockHolding(ms: number): StillHeld {
   block(ms);
-  if (held === undefined) throw new RangeError("nothing is held");
+  if (held === undefined) throw new RangeError("no lease is held");
   const remainingMs = held.remainingMs();
   try {
     held.throwIfLost();
@@ -153,7 +153,7 @@ async function carryOut(order: Order): Promise<unknown> {
       return process.memoryUsage.rss();
     case "propose":
     case "query":
-      throw new RangeError("there is no state machine here: raft-process.ts has one");
+      throw new RangeError("this process has no user state machine: use raft-process.ts");
     case "close":
       await engine.close();
       return undefined;

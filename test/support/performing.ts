@@ -38,7 +38,7 @@ export async function perform(
     case "update":
     case "compact":
       // Only the simulator uses these operations.
-      throw new Error(`${body.kind} is not among the operations of a process`);
+      throw new Error(`${body.kind} is not supported by a node process`);
   }
 }
 

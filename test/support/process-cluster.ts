@@ -168,7 +168,7 @@ export class NodeProcess<Order> {
       });
       child.on("close", (code, signal) => {
         if (this.#child === child) this.#child = undefined;
-        const reason = gone(`${this.name} ended (${code ?? signal}) ${said}`);
+        const reason = gone(`${this.name} exited (${code ?? signal}) ${said}`);
         for (const waiting of this.#waiting.values()) waiting.reject(reason);
         this.#waiting.clear();
         reject(reason);
@@ -179,7 +179,7 @@ export class NodeProcess<Order> {
   async ask<T>(order: Order | CommonOrder): Promise<T> {
     const child = this.#child;
     if (child === undefined)
-      throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${this.name} does not run` });
+      throw new OrderFailure({ code: "GONE", mayHaveApplied: false, message: `${this.name} is not running` });
     const id = (this.#lastId += 1);
     return new Promise<T>((resolve, reject) => {
       this.#waiting.set(id, { resolve: resolve as (result: unknown) => void, reject });

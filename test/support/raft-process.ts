@@ -31,6 +31,6 @@ async function carryOut(order: Order): Promise<unknown> {
     case "close":
       return node.close();
     default:
-      throw new RangeError(`${order.kind} is asked of key-value data`);
+      throw new RangeError(`${order.kind} requires the key-value store`);
   }
 }

@@ -121,13 +121,13 @@ export class RecordedClients {
     if (first === undefined) throw new Error("no node to read from");
     const last = await this.call("check", first, { kind: "range", prefix: "key/", limit: 0 }, "linearizable");
     revision = last.revision ?? 0;
-    if (revision === 0) throw new Error(`the data could not be read at the end: ${last.error ?? ""}`);
+    if (revision === 0) throw new Error(`the final read failed: ${last.error ?? ""}`);
     let expected: string | undefined;
     for (const node of nodes) {
       const changes = await node.ask<readonly DataChange[]>({ kind: "changes", through: revision });
       const text = JSON.stringify(changes);
       expected ??= text;
-      if (text !== expected) throw new Error("two members tell different histories");
+      if (text !== expected) throw new Error("two members report different histories");
     }
     const model = new DataModel();
     for (const change of JSON.parse(expected ?? "[]") as readonly DataChange[]) model.apply(change);

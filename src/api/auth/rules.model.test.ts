@@ -5,5 +5,6 @@ import { simulate } from "./test/decisions.ts";
 test("1,000,000 authorization decisions match the reference model", (context) => {
   const verdicts = simulate({ seed: 1, decisions: 1_000_000 });
   context.diagnostic(JSON.stringify(verdicts));
-  for (const [verdict, count] of Object.entries(verdicts)) assert.ok(count > 50_000, `only ${count} times ${verdict}`);
+  for (const [verdict, count] of Object.entries(verdicts))
+    assert.ok(count > 50_000, `verdict ${verdict} occurred only ${count} times`);
 });

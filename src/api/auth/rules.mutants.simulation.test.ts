@@ -8,11 +8,11 @@ const accounts = (file: string, find: string, replace: string): Edit => ({ file:
 const needs = (find: string, replace: string): Edit => ({ file: "core/kv/commands/command-needs.ts", find, replace });
 
 const PLANTED: Readonly<Record<string, Edit>> = {
-  "the branch that is not taken is not judged": needs("for (const op of txn.failure) addNeeds(op, needs);", ""),
-  "a nested transaction is not judged": needs("return needsOfTxn(op.txn, needs);", "return needs;"),
-  "a previous value needs no right to read": needs("if (isRead) needs.push(", "if (false) needs.push("),
+  "the untaken branch is not authorized": needs("for (const op of txn.failure) addNeeds(op, needs);", ""),
+  "a nested transaction is not authorized": needs("return needsOfTxn(op.txn, needs);", "return needs;"),
+  "a previous value requires no read permission": needs("if (isRead) needs.push(", "if (false) needs.push("),
   "a permission for one key covers the longer keys": accounts("key-cover.ts", "`${key}\\0`", "`${key}\\xff`"),
-  "the keys from the byte 255 on are forgotten in an open interval": accounts(
+  "an unbounded interval ignores keys from byte 255 on": accounts(
     "judge.ts",
     "const { end } = interval;",
     "const { end = Uint8Array.of(255) } = interval;",
@@ -24,22 +24,18 @@ const PLANTED: Readonly<Record<string, Edit>> = {
     "if (user.roles.includes(role.name)) this.#revoke(",
     "if (false) this.#revoke(",
   ),
-  "a decision about a lease is kept after a change": accounts(
+  "a cached lease decision survives an auth change": accounts(
     "lease-writers.ts",
     "this.#version === this.#accounts.version ?",
     "true ?",
   ),
-  "a decision about a lease is kept when it gets a key": accounts(
-    "lease-writers.ts",
-    "if (writer !== undefined &&",
-    "if (false &&",
-  ),
-  "etcd's range is judged by its first key": {
+  "a cached lease decision survives attaching a key": accounts("lease-writers.ts", "if (writer !== undefined &&", "if (false &&"),
+  "an etcd range is authorized by its first key only": {
     file: "api/auth/rules.ts",
     find: "end.length === 0 ? key :",
     replace: "true ? key :",
   },
-  "only the first of several keys is judged": {
+  "only the first of several keys is authorized": {
     file: "client/auth/call-needs.ts",
     find: "key !== undefined; key = reader.next())",
     replace: "key !== undefined; key = undefined)",

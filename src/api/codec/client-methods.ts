@@ -24,7 +24,7 @@ export function clientMethod<Service extends keyof Services, Name extends keyof 
 /** Throws if the table has no such method. */
 export function untypedMethod(service: string, name: string): Method<unknown, unknown> {
   const row = (SERVICES as Readonly<Record<string, Readonly<Record<string, readonly string[]>>>>)[service]?.[name];
-  if (row === undefined) throw new Error(`no method ${service}/${name}`);
+  if (row === undefined) throw new Error(`unknown method ${service}/${name}`);
   const [kind, request, response] = row as readonly [MethodKind, MessageName, MessageName];
   return {
     path: `/${service}/${name}`,

@@ -58,7 +58,7 @@ export function parseJson(text: string, fieldsMax: number = REQUEST_FIELDS_MAX):
   try {
     return JSON.parse(checked);
   } catch {
-    throw new MalformedMessage("the body is not JSON");
+    throw new MalformedMessage("request body is not valid JSON");
   }
 }
 
@@ -119,7 +119,7 @@ function isMemberName(text: string, end: number): boolean {
 function noteMember(levels: (Set<string> | undefined)[], quoted: string): void {
   const members = (levels[levels.length - 1] ??= new Set());
   const name = quoted.includes("\\") ? unescaped(quoted) : quoted;
-  if (members.has(name)) throw new MalformedMessage(`${name.slice(0, 100)} appears twice`);
+  if (members.has(name)) throw new MalformedMessage(`duplicate field ${name.slice(0, 100)}`);
   members.add(name);
 }
 
@@ -128,7 +128,7 @@ function unescaped(quoted: string): string {
   try {
     return JSON.stringify(JSON.parse(quoted));
   } catch {
-    throw new MalformedMessage("the body is not JSON");
+    throw new MalformedMessage("request body is not valid JSON");
   }
 }
 
@@ -229,24 +229,25 @@ function scalarToJson(type: FieldType, value: unknown, textOf: (bytes: Uint8Arra
 
 function readInto(name: string, json: unknown, message: Record<string, unknown>, depth: number): void {
   if (depth > NESTING_MAX) throw new MalformedMessage("messages nested too deeply");
-  if (typeof json !== "object" || json === null || Array.isArray(json)) throw new MalformedMessage("a message must be an object");
+  if (typeof json !== "object" || json === null || Array.isArray(json))
+    throw new MalformedMessage("message must be a JSON object");
   const fields = jsonFieldsOf(name);
   const seen = new Set<string>();
   for (const [key, value] of Object.entries(json)) {
     const field = fields.get(key);
     if (field === undefined) continue;
     // A field may appear under either of its two names, and only one field of a oneof may be set.
-    if (seen.has(field.name)) throw new MalformedMessage(`${key} appears twice`);
+    if (seen.has(field.name)) throw new MalformedMessage(`duplicate field ${key}`);
     seen.add(field.name);
     if (value === null) continue;
     const { type } = field;
     if (type.label === "repeated") {
-      if (!Array.isArray(value)) throw new MalformedMessage(`${key}: it must be an array`);
+      if (!Array.isArray(value)) throw new MalformedMessage(`${key}: expected an array`);
       message[field.name] = value.map((one) => scalarFromJson(key, type, one, depth));
     } else {
       if (field.oneof !== undefined) {
         const oneof = `oneof ${field.oneof}`;
-        if (seen.has(oneof)) throw new MalformedMessage(`${key}: there is already another ${field.oneof}`);
+        if (seen.has(oneof)) throw new MalformedMessage(`${key}: oneof ${field.oneof} is already set`);
         seen.add(oneof);
       }
       message[field.name] = scalarFromJson(key, type, value, depth);
@@ -262,19 +263,19 @@ function scalarFromJson(key: string, type: FieldType, json: unknown, depth: numb
       return message;
     }
     case "bytes":
-      if (typeof json !== "string" || !isBase64(json)) throw new MalformedMessage(`${key}: it must be base64`);
+      if (typeof json !== "string" || !isBase64(json)) throw new MalformedMessage(`${key}: expected a base64 string`);
       return new Uint8Array(Buffer.from(json, "base64"));
     case "string":
-      if (typeof json !== "string") throw new MalformedMessage(`${key}: it must be text`);
+      if (typeof json !== "string") throw new MalformedMessage(`${key}: expected a string`);
       return json;
     case "bool":
-      if (typeof json !== "boolean") throw new MalformedMessage(`${key}: it must be true or false`);
+      if (typeof json !== "boolean") throw new MalformedMessage(`${key}: expected true or false`);
       return json;
     case "enum": {
       if (typeof json === "number" && Number.isInteger(json)) return json | 0;
       const values = ENUMS[type.name]!;
       const number = typeof json === "string" && Object.hasOwn(values, json) ? values[json] : undefined;
-      if (number === undefined) throw new MalformedMessage(`${key}: it must be a value of ${type.name}`);
+      if (number === undefined) throw new MalformedMessage(`${key}: expected a value of enum ${type.name}`);
       return number;
     }
     default:
@@ -291,13 +292,12 @@ function isBase64(text: string): boolean {
 function integerFromJson(key: string, type: FieldType, json: unknown): number | string {
   const isText = typeof json === "string" && /^-?\d{1,20}$/.test(json);
   const isInteger = typeof json === "number" && Number.isInteger(json);
-  if (!isText && !isInteger) throw new MalformedMessage(`${key}: it must be an integer`);
+  if (!isText && !isInteger) throw new MalformedMessage(`${key}: expected an integer`);
   const value = BigInt(json as string | number);
   const signed = type.kind === "int64" || type.kind === "int32";
   const bits = type.kind.endsWith("64") ? 64 : 32;
   const kept = signed ? BigInt.asIntN(bits, value) : BigInt.asUintN(bits, value);
-  if (kept !== value)
-    throw new MalformedMessage(`${key}: it must be an integer of ${bits} bits${signed ? "" : ", and not negative"}`);
+  if (kept !== value) throw new MalformedMessage(`${key}: expected a ${bits}-bit ${signed ? "signed" : "unsigned"} integer`);
   if (type.isId) return BigInt.asUintN(64, value).toString(16).padStart(16, "0");
   const number = Number(value);
   return Math.max(Number.MIN_SAFE_INTEGER, Math.min(number, Number.MAX_SAFE_INTEGER));

@@ -114,7 +114,7 @@ export class ProtoReader {
       this.at++;
     } else {
       this.#varint();
-      if (this.#high !== 0) throw new MalformedMessage("a length beyond the end");
+      if (this.#high !== 0) throw new MalformedMessage("length exceeds the remaining input");
       length = this.#low;
     }
     if (length > this.end - this.at) throw new MalformedMessage("unexpected EOF");
@@ -142,7 +142,7 @@ export class ProtoReader {
           if (this.at >= this.end) throw new MalformedMessage("unexpected EOF");
           const inner = this.tag();
           if ((inner & 7) === WIRE_END_GROUP) {
-            if (inner >>> 3 !== tag >>> 3) throw new MalformedMessage("a group ends that did not begin");
+            if (inner >>> 3 !== tag >>> 3) throw new MalformedMessage("mismatched end group tag");
             return;
           }
           this.skip(inner, groups + 1);
@@ -171,7 +171,7 @@ export class ProtoReader {
         low |= bits << 28;
         high = bits >>> 4;
       } else if (shift < 63) high |= bits << (shift - 32);
-      else if (bits > 1) throw new MalformedMessage("a varint of more than 64 bits");
+      else if (bits > 1) throw new MalformedMessage("varint overflows 64 bits");
       else high |= bits << 31;
       if (byte < 0x80) {
         this.at = at;
@@ -180,12 +180,12 @@ export class ProtoReader {
         return;
       }
     }
-    throw new MalformedMessage("a varint of more than 64 bits");
+    throw new MalformedMessage("varint overflows 64 bits");
   }
 }
 
 function textOf(bytes: Uint8Array): string {
   const text = decodeText(bytes);
-  if (text === undefined) throw new MalformedMessage("a string field contains invalid UTF-8");
+  if (text === undefined) throw new MalformedMessage("string field contains invalid UTF-8");
   return text;
 }

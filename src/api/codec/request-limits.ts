@@ -26,6 +26,6 @@ export function requestFieldsMax(name: MessageName): number {
 
 export class TooManyFields extends MalformedMessage {
   constructor(max: number) {
-    super(`the request has more than ${max} fields and list elements`);
+    super(`request has more than ${max} fields and list elements`);
   }
 }

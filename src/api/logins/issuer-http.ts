@@ -48,7 +48,7 @@ export async function fetchDocument(start: URL, options: FetchOptions): Promise<
         response.destroy();
       }
     }
-    throw new Error(`more than ${REDIRECTS_MAX} redirects`);
+    throw new Error(`stopped after ${REDIRECTS_MAX} redirects`);
   } catch (cause) {
     // Node.js gives the failure of a host with several addresses no message.
     const reason = options.signal.aborted ? options.signal.reason : cause instanceof AggregateError ? cause.errors[0] : cause;
@@ -67,7 +67,7 @@ export async function readDocument(body: Readable): Promise<JsonDocument> {
   const chunks: Buffer[] = [];
   let bytes = 0;
   for await (const chunk of body as AsyncIterable<Buffer>) {
-    if ((bytes += chunk.length) > DOCUMENT_BYTES_MAX) throw new Error(`the document has more than ${DOCUMENT_BYTES_MAX} bytes`);
+    if ((bytes += chunk.length) > DOCUMENT_BYTES_MAX) throw new Error(`document exceeds ${DOCUMENT_BYTES_MAX} bytes`);
     chunks.push(chunk);
   }
   try {
@@ -75,7 +75,7 @@ export async function readDocument(body: Readable): Promise<JsonDocument> {
     return { ...(JSON.parse(new TextDecoder().decode(Buffer.concat(chunks))) as object) };
   } catch {
     // The parser's message quotes the text, which is a secret if the wrong file was configured.
-    throw new Error("the document is not JSON");
+    throw new Error("document is not valid JSON");
   }
 }
 
@@ -124,7 +124,7 @@ async function openTunnel(proxy: URL, authority: string, options: RequestOptions
   socket.on("error", () => {});
   if (statusCode === 200) return socket;
   socket.destroy();
-  throw new Error(`the proxy ${proxy.host} rejected CONNECT with HTTP status ${statusCode}`);
+  throw new Error(`proxy ${proxy.host} rejected CONNECT with HTTP status ${statusCode}`);
 }
 
 /** Returns the proxy for a URL. Like Go's client, it bypasses the proxy for loopback addresses. */

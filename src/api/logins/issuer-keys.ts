@@ -86,13 +86,12 @@ export class IssuerKeys {
     let nextMs = ISSUER_KEYS_FRESH_MS;
     try {
       const { keys } = await this.#readKeySet(signal);
-      if (!Array.isArray(keys) || keys.length > KEYS_MAX)
-        throw new Error(`the key set must be a list of at most ${KEYS_MAX} keys`);
+      if (!Array.isArray(keys) || keys.length > KEYS_MAX) throw new Error(`key set must be an array of at most ${KEYS_MAX} keys`);
       this.#keys = (await loadJose()).createLocalJWKSet({ keys } as JSONWebKeySet);
       this.#readAt = this.#clock.now();
     } catch (error) {
       nextMs = RETRY_MS;
-      if (!this.#isClosed) this.#warn("the keys of the OpenID Connect issuer cannot be read", messageOf(error));
+      if (!this.#isClosed) this.#warn("failed to refresh OpenID Connect key set", messageOf(error));
     }
     this.#triedAt = this.#clock.now();
     this.#refresh = undefined;
@@ -116,8 +115,10 @@ export class IssuerKeys {
     const discoveryUrl = new URL(`${issuer.replace(/\/$/, "")}/.well-known/openid-configuration`);
     const { issuer: named, jwks_uri: keysUrl } = await fetchDocument(discoveryUrl, options);
     if (named !== issuer)
-      throw new Error(`the discovery document names the issuer ${String(JSON.stringify(named)).slice(0, 256)}, not "${issuer}"`);
-    if (typeof keysUrl !== "string") throw new Error("the discovery document has no jwks_uri");
+      throw new Error(
+        `issuer mismatch: discovery document has ${String(JSON.stringify(named)).slice(0, 256)}, expected "${issuer}"`,
+      );
+    if (typeof keysUrl !== "string") throw new Error("discovery document has no jwks_uri");
     return fetchDocument(nextUrl(keysUrl, discoveryUrl, options), options);
   }
 }

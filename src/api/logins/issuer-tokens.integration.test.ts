@@ -85,7 +85,10 @@ test("an issuer's token identifies a user and must match the audience", async (t
   ])
     assert.equal(await readWith(client, await sign(claims as JWTPayload)), BAD_TOKEN, JSON.stringify(claims));
   for (let i = 0; i < 20; i++) assert.equal(await readWith(client, await sign({}, "two")), BAD_TOKEN);
-  assert.ok(state.fetches <= 2 + (performance.now() - startedAt) / 5_000, "tokens of unknown keys cause no flood of fetches");
+  assert.ok(
+    state.fetches <= 2 + (performance.now() - startedAt) / 5_000,
+    "tokens with unknown keys do not cause a flood of fetches",
+  );
 });
 
 test("a claim can list roles, but root is honored only if configured", async (t) => {
@@ -97,7 +100,7 @@ test("a claim can list roles, but root is honored only if configured", async (t)
   assert.equal(await readWith(client, await as("readers")), "ok");
   assert.equal(await readWith(client, await as({ readers: true })), "ok");
   for (const denial of [false, "false", null, 0]) assert.equal(await readWith(client, await as({ readers: denial })), DENIED);
-  assert.equal(await readWith(client, await as(undefined)), DENIED, "the account of the same name does not count");
+  assert.equal(await readWith(client, await as(undefined)), DENIED, "the local user with the same name is ignored");
   assert.equal(await readWith(client, await as("readers", { email_verified: false })), BAD_TOKEN);
   assert.equal(await readWith(client, await as("root")), DENIED);
   assert.equal(await readWith((await startWithAccounts(t, { oidc })).client, await sign({ sub: "root" })), DENIED);

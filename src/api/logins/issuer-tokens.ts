@@ -59,7 +59,7 @@ export class IssuerTokens {
   async noteForeign(token: string, asker: Asker): Promise<void> {
     const issuer = await issuerOf(token);
     if (issuer !== undefined)
-      this.#rejection("unverified", asker, `its issuer is ${shown(issuer)}, not ${shown(this.#options.issuer)}`);
+      this.#rejection("unverified", asker, `issuer is ${shown(issuer)}, expected ${shown(this.#options.issuer)}`);
   }
 
   /** Logs a token that has the form of neither a JWT nor a simple token, and returns the error. */
@@ -73,7 +73,7 @@ export class IssuerTokens {
     let claims = known && (await this.#open(token, known, asker));
     if (claims === undefined) {
       const newest = await this.#keys.newest();
-      if (newest === undefined) throw new RpcError(GrpcStatus.UNAVAILABLE, "etcdserver: the issuer of the token does not answer");
+      if (newest === undefined) throw new RpcError(GrpcStatus.UNAVAILABLE, "etcdserver: token issuer is unavailable");
       if (newest !== known) claims = await this.#open(token, newest, asker);
     }
     if (claims === undefined) {
@@ -81,12 +81,12 @@ export class IssuerTokens {
       throw this.#rejection(
         "unverified",
         asker,
-        `no key of the issuer verifies its signature (kid ${shown(kid)}, alg ${shown(alg)})`,
+        `signature does not match any key of the issuer (kid ${shown(kid)}, alg ${shown(alg)})`,
       );
     }
     const { clock } = this.#parts;
     const endsAtMs = claims.exp! * 1_000;
-    const found = clock.wallNow() >= endsAtMs ? "it has expired" : (this.#audienceProblem(claims) ?? this.#identify(claims));
+    const found = clock.wallNow() >= endsAtMs ? "token has expired" : (this.#audienceProblem(claims) ?? this.#identify(claims));
     if (typeof found === "string") throw this.#rejection("verified", asker, found);
     const { accountsRevision } = found;
     const caller = createCaller({ ...found.caller, issuerToken: issuerTokenOf(token, claims) });
@@ -122,13 +122,17 @@ export class IssuerTokens {
         } catch (error) {
           if (error instanceof errors.JWKSNoMatchingKey || error instanceof errors.JWSSignatureVerificationFailed)
             return undefined;
-          if (error instanceof errors.JWTExpired) throw this.#rejection("verified", asker, "it has expired");
+          if (error instanceof errors.JWTExpired) throw this.#rejection("verified", asker, "token has expired");
           if (error instanceof errors.JWTClaimValidationFailed) {
             const isEarly = error.claim === "nbf" && error.reason === "check_failed";
-            throw this.#rejection("verified", asker, isEarly ? "it is not valid yet (nbf): compare the clocks" : error.message);
+            throw this.#rejection(
+              "verified",
+              asker,
+              isEarly ? "token is not valid yet (nbf): check for clock skew" : error.message,
+            );
           }
           if (!(error instanceof errors.JWKSMultipleMatchingKeys))
-            throw this.#rejection("unverified", asker, `it cannot be verified: ${shown(messageOf(error))}`);
+            throw this.#rejection("unverified", asker, `verification failed: ${shown(messageOf(error))}`);
           let left = CANDIDATE_KEYS_MAX;
           for await (const key of error) {
             const claims = await openWith(() => key);
@@ -146,7 +150,7 @@ export class IssuerTokens {
     const { audience } = this.#options;
     const named = claims.aud === undefined ? claims["client_id"] : claims.aud;
     if ([named].flat().some((each) => audience.includes(each as string))) return undefined;
-    return `its audience is ${shown(named)}, not ${audience.map(shown).join(" or ")}`;
+    return `audience is ${shown(named)}, expected ${audience.map(shown).join(" or ")}`;
   }
 
   /** Returns the caller, or why there is none. `accountsRevision` is set if its roles depend on the accounts. */
@@ -155,21 +159,21 @@ export class IssuerTokens {
     const name = claimOf(claims, userClaim);
     const withoutRoot = allowRoot !== true;
     if (!isAccountName(name))
-      return `its claim ${shown(userClaim)} is not a user name; its claims are ${shown(Object.keys(claims))}`;
+      return `claim ${shown(userClaim)} is not a valid user name; available claims are ${shown(Object.keys(claims))}`;
     // Many issuers let users enter any email address before proving that they own it.
-    if (userClaim === "email" && String(claims["email_verified"] ?? true) !== "true") return "its email is not verified";
+    if (userClaim === "email" && String(claims["email_verified"] ?? true) !== "true") return "email is not verified";
     if (rolesClaim === undefined) return { caller: createCaller({ user: name, withoutRoot }) };
     const user = OUTSIDE_PREFIX + name;
-    if (!isAccountName(user)) return `its user name has more than ${NAME_LENGTH_MAX - OUTSIDE_PREFIX.length} characters`;
+    if (!isAccountName(user)) return `user name exceeds ${NAME_LENGTH_MAX - OUTSIDE_PREFIX.length} characters`;
     const claimed = claimOf(claims, rolesClaim);
     // Entra sends a link instead of more than 200 groups.
     if (claimed === undefined && claimOf(claims["_claim_names"], rolesClaim) !== undefined)
-      return `the issuer has left out its claim ${shown(rolesClaim)}, which is too large: limit the groups in the token, or use application roles`;
+      return `issuer omitted claim ${shown(rolesClaim)} because it is too large: limit the groups in the token, or use application roles`;
     const roles = rolesIn(claimed);
     if (roles.length <= USER_ROLES_MAX) return { caller: createCaller({ user, roles, withoutRoot }) };
     const accounts = this.#parts.accounts();
     const existing = roles.filter((role) => role === ROOT || accounts.role(role) !== undefined);
-    if (existing.length > USER_ROLES_MAX) return `it has more than ${USER_ROLES_MAX} of this cluster's roles`;
+    if (existing.length > USER_ROLES_MAX) return `token has more than ${USER_ROLES_MAX} of this cluster's roles`;
     return { caller: createCaller({ user, roles: existing, withoutRoot }), accountsRevision: accounts.revision };
   }
 }

@@ -130,14 +130,11 @@ function resolveOidc(options: OidcOptions): IssuerOptions {
   checkFlag(allowRoot, "auth.oidc.allowRoot");
   checkFlag(allowHttp, "auth.oidc.allowHttp");
   if (jwksFile !== undefined && (jwksUrl ?? bearerTokenFile) !== undefined)
-    throw invalidArgument(
-      "auth.oidc.jwksFile",
-      "nothing is fetched with it: remove auth.oidc.jwksUrl and auth.oidc.bearerTokenFile",
-    );
+    throw invalidArgument("auth.oidc.jwksFile", "cannot be combined with auth.oidc.jwksUrl or auth.oidc.bearerTokenFile");
   if (jwksFile === undefined && !isSafeUrl(jwksUrl ?? issuer, allowHttp))
     throw invalidArgument(
       jwksUrl === undefined ? "auth.oidc.issuer" : "auth.oidc.jwksUrl",
-      "it must be a URL with https, or with http on this machine; on a trusted network, auth.oidc.allowHttp permits http",
+      "must be an https URL, or an http URL of a loopback address; on a trusted network, set auth.oidc.allowHttp to permit http",
     );
   for (const [name, file] of Object.entries({ jwksFile, bearerTokenFile })) if (file !== undefined) checkReadable(file, name);
   return {
@@ -148,7 +145,7 @@ function resolveOidc(options: OidcOptions): IssuerOptions {
 }
 
 function checkText(text: unknown, name: string): void {
-  if (typeof text !== "string" || text === "") throw invalidArgument(`auth.oidc.${name}`, "it must be a text that is not empty");
+  if (typeof text !== "string" || text === "") throw invalidArgument(`auth.oidc.${name}`, "must be a non-empty string");
 }
 
 function textsOf(given: string | readonly string[], name: string): readonly string[] {
@@ -162,10 +159,7 @@ function checkReadable(file: string, name: string): void {
     accessSync(file, constants.R_OK);
   } catch (error) {
     // The message would repeat the value, which may be a token given in place of its path.
-    throw invalidArgument(
-      `auth.oidc.${name}`,
-      `it must be the path of a readable file (${(error as NodeJS.ErrnoException).code})`,
-    );
+    throw invalidArgument(`auth.oidc.${name}`, `must be the path of a readable file (${(error as NodeJS.ErrnoException).code})`);
   }
 }
 

@@ -169,7 +169,10 @@ test("a token is immediately valid on every server thread of every member, and a
     assert.deepEqual(new Set(await Promise.all(clients.map((other) => readWith(other, token)))), new Set(["ok"]));
     for (const name of readdirSync(servers.directories[0]!, { recursive: true, encoding: "utf8" })) {
       const file = path.join(servers.directories[0]!, name);
-      assert.ok(!statSync(file).isFile() || !readFileSync(file).includes(token.slice(0, 16)), `${name} has no token`);
+      assert.ok(
+        !statSync(file).isFile() || !readFileSync(file).includes(token.slice(0, 16)),
+        `${name} must not contain the token`,
+      );
     }
   }
   await clients[0]!.call(AUTH, "AuthDisable", {}, { headers: ["token", await logIn(clients[0]!, "root")] });

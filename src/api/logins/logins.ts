@@ -111,7 +111,7 @@ export class Logins {
             signatures,
             warn,
             accounts: () => gate.accounts,
-            onRejected: (fields) => log?.("warn", "an OpenID Connect token was rejected", fields),
+            onRejected: (fields) => log?.("warn", "rejected OpenID Connect token", fields),
           });
   }
 
@@ -226,12 +226,12 @@ export class Logins {
   async #learn(header: string, call: IdentifiedCall): Promise<Login> {
     this.#known.delete(header);
     const malformed = (reason: string): Error => this.#issuer?.rejectMalformed(reason, call.peer.address) ?? badToken(reason);
-    if (header.length > TOKEN_LENGTH_MAX) throw malformed(`it has more than ${TOKEN_LENGTH_MAX} characters`);
+    if (header.length > TOKEN_LENGTH_MAX) throw malformed(`token exceeds ${TOKEN_LENGTH_MAX} characters`);
     const text = withoutScheme(header);
     const verify = async (signal: AbortSignal): Promise<KnownToken> => {
       // Some base64 decoders skip whitespace, but etcd does not.
       if (!JWT_FORM.test(text) && !isSimpleToken(text))
-        throw malformed("it is not a signed JWT: opaque and encrypted tokens are not supported");
+        throw malformed("not a signed JWT: opaque and encrypted tokens are not supported");
       const asker = { source: sourceOf(call.peer.address), signal };
       if ((await this.#issuer?.isClaimedBy(text)) === true) return this.#issuer!.verify(text, asker);
       return this.#own.verify(text, asker).catch(async (error: unknown) => {
@@ -247,7 +247,7 @@ export class Logins {
       if (this.#gate.accounts.isEnabled) throw error;
       return NOBODY;
     }
-    if (!token.use()) throw badToken("it has expired");
+    if (!token.use()) throw badToken("token has expired");
     const login = this.#options.endStreamsWithToken ? token : { caller: token.caller, endsAtMs: Infinity };
     this.#known.set(header, { token, login });
     return login;

@@ -46,7 +46,7 @@ test("a server with only a public key accepts only tokens that have all of etcd'
     "is ahead of the cluster": await sign({ ...good, revision: revision + 1 }),
     "has no user": await sign({ ...good, username: "" }),
     "has a number as its user": await sign({ ...good, username: 7 }),
-    "is of another key": await sign(good, curve().privateKey),
+    "is signed with another key": await sign(good, curve().privateKey),
     "is not signed": new UnsecuredJWT(good).encode(),
     "has another algorithm": await sign(good, bytes(publicKey), "HS256"),
   };

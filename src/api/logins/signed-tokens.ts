@@ -66,16 +66,17 @@ export class SignedTokens implements OwnTokens {
     let found = await this.#open(token, tried, asker);
     if (found === undefined && clock.now() - this.#lookedAt >= LOOK_PAUSE_MS) this.#look();
     if (found === undefined && this.#keys.accepted !== tried) found = await this.#open(token, this.#keys.accepted, asker);
-    if (found === undefined) throw badToken("it has expired, or no key of this member has signed it");
+    if (found === undefined) throw badToken("token has expired, or its signature does not match any key of this member");
     const { username: user, revision: claimed, exp, cluster } = found.claims;
     if (!isAccountName(user) || typeof claimed !== "number" || !Number.isSafeInteger(claimed) || claimed < 1)
-      throw badToken("it lacks the claims username and revision");
+      throw badToken("missing username or revision claim");
     const revision = claimed - gate.accounts.revisionOffset(clusterId());
     if (revision < 1) throw badToken("it was issued before a restore");
     if (revision > gate.accounts.revision) await gate.catchUp();
     // A token with a future revision could not be invalidated by a password change.
-    if (revision > gate.accounts.revision) throw badToken("its revision is one that this cluster has not reached");
-    if (cluster !== undefined && cluster !== clusterId()) throw badToken("it was issued by another cluster, or before a restore");
+    if (revision > gate.accounts.revision) throw badToken("token revision is ahead of this cluster");
+    if (cluster !== undefined && cluster !== clusterId())
+      throw badToken("token was issued by another cluster, or before a restore");
     const { key } = found;
     const caller = withToken({ user, revision }, digestOfJwt(token));
     const endsAtMs = exp! * 1_000;
@@ -109,7 +110,7 @@ export class SignedTokens implements OwnTokens {
     try {
       this.#keys.look(clock.wallNow());
     } catch (error) {
-      warn("the new key files for tokens are not used, and the old keys stay", messageOf(error));
+      warn("failed to reload token keys; keeping the previous keys", messageOf(error));
     }
   }
 

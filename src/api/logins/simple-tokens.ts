@@ -70,12 +70,12 @@ export class SimpleTokens implements OwnTokens {
   }
 
   async verify(text: string): Promise<KnownToken> {
-    if (!isSimpleToken(text)) throw badToken("it does not have the form of a token");
+    if (!isSimpleToken(text)) throw badToken("malformed token");
     const digest = digestOf(text.slice(0, LETTER_COUNT));
     // This member may not have applied the entry that announced the token yet.
     if (!this.#isAlive(this.#tokens.get(digest))) await this.#gate.catchUp();
     const token = this.#tokens.get(digest);
-    if (!this.#isAlive(token)) throw badToken("it is not known, or has not been used for too long");
+    if (!this.#isAlive(token)) throw badToken("token is unknown or has expired");
     const [clock, ttlMs] = [this.#clock, this.#ttlMs];
     return {
       caller: token.caller,

@@ -89,23 +89,23 @@ export function resolveKeySource(options: SignedTokenOptions): KeySource {
 function readPart(given: string | Uint8Array | undefined, argument: string): KeyPart | undefined {
   if (given === undefined) return undefined;
   if (given instanceof Uint8Array) return { bytes: Uint8Array.from(given), file: undefined };
-  if (typeof given !== "string") throw invalidArgument(argument, "it must be a path, PEM or bytes");
+  if (typeof given !== "string") throw invalidArgument(argument, "must be a path, a PEM string or bytes");
   if (isPem(given)) return { bytes: new TextEncoder().encode(given), file: undefined };
   try {
     const found = statSync(given);
-    if (found.size > FILE_BYTES_MAX) throw new RangeError("it is larger than 64 KiB");
+    if (found.size > FILE_BYTES_MAX) throw new RangeError(`file exceeds ${FILE_BYTES_MAX / 1_024} KiB`);
     // Only regular files are reloaded, since a second read of a pipe would block.
     return { bytes: Uint8Array.from(readFileSync(given)), file: found.isFile() ? path.resolve(given) : undefined };
   } catch (cause) {
     // Do not echo the value, which may be a secret that was passed in place of a path.
-    throw invalidArgument(argument, `its file cannot be read: ${(cause as NodeJS.ErrnoException).code ?? messageOf(cause)}`);
+    throw invalidArgument(argument, `failed to read key file: ${(cause as NodeJS.ErrnoException).code ?? messageOf(cause)}`);
   }
 }
 
 function parseKeys({ algorithm, privateKey, publicKey }: KeySource): { signing: KeyObject | undefined; accepted: KeyObject[] } {
   if (KEY_KINDS[algorithm] === "secret") {
     if (privateKey === undefined || privateKey.bytes.length < SECRET_BYTES_MIN)
-      throw invalidArgument(`${OPTION}.privateKey`, `${algorithm} needs a secret of at least ${SECRET_BYTES_MIN} bytes`);
+      throw invalidArgument(`${OPTION}.privateKey`, `${algorithm} requires a secret of at least ${SECRET_BYTES_MIN} bytes`);
     const secret = createSecretKey(privateKey.bytes);
     return { signing: secret, accepted: [secret] };
   }
@@ -118,10 +118,10 @@ function parseKeys({ algorithm, privateKey, publicKey }: KeySource): { signing: 
   const text = Buffer.from(publicKey.bytes).toString("latin1");
   const blocks = text.match(PEM_BLOCK) ?? [];
   if (blocks.length === 0 || blocks.length > KEYS_MAX || blocks.length !== text.split("-----BEGIN").length - 1)
-    throw invalidArgument(`${OPTION}.publicKey`, `it must have 1 to ${KEYS_MAX} whole keys as PEM`);
+    throw invalidArgument(`${OPTION}.publicKey`, `must contain 1 to ${KEYS_MAX} complete PEM-encoded keys`);
   const accepted = blocks.map((block) => parseKey(algorithm, "publicKey", () => createPublicKey(block)));
   if (own !== undefined && !accepted.some((key) => key.equals(own)))
-    throw invalidArgument(`${OPTION}.publicKey`, "none of its keys belongs to the private key");
+    throw invalidArgument(`${OPTION}.publicKey`, "no public key matches the private key");
   return { signing, accepted };
 }
 
@@ -130,13 +130,13 @@ function parseKey(algorithm: TokenAlgorithm, name: string, parse: () => KeyObjec
   try {
     key = parse();
   } catch (cause) {
-    throw invalidArgument(`${OPTION}.${name}`, `it is no key as PEM: ${messageOf(cause)}`);
+    throw invalidArgument(`${OPTION}.${name}`, `failed to parse PEM key: ${messageOf(cause)}`);
   }
   const { namedCurve, modulusLength = RSA_BITS_MIN } = key.asymmetricKeyDetails ?? {};
   const kind = namedCurve ?? key.asymmetricKeyType;
   if (kind !== KEY_KINDS[algorithm])
-    throw invalidArgument(`${OPTION}.${name}`, `${algorithm} needs a key of the kind ${KEY_KINDS[algorithm]}, not ${kind}`);
-  if (modulusLength < RSA_BITS_MIN) throw invalidArgument(`${OPTION}.${name}`, `it must have at least ${RSA_BITS_MIN} bits`);
+    throw invalidArgument(`${OPTION}.${name}`, `${algorithm} requires a key of type ${KEY_KINDS[algorithm]}, got ${kind}`);
+  if (modulusLength < RSA_BITS_MIN) throw invalidArgument(`${OPTION}.${name}`, `RSA key must have at least ${RSA_BITS_MIN} bits`);
   return key;
 }
 

@@ -27,7 +27,7 @@ export interface OwnTokens {
 export type LoginWarning = (message: string, reason: string) => void;
 
 export function badToken(reason: string): EngineError<"UNAUTHENTICATED"> {
-  return new EngineError("UNAUTHENTICATED", `the token is not valid: ${reason}`, { reason });
+  return new EngineError("UNAUTHENTICATED", `invalid auth token: ${reason}`, { reason });
 }
 
 /** Returns a digest of a token's secret or signed part. It can be stored, because the token cannot be derived from it. */

@@ -62,18 +62,18 @@ export function checkedCall(request: RemoteRequest, limits: MemberLimits): Answe
   if (read !== undefined) return { kind: "read", ...reading, ...checkedKeys(read) };
   if (range !== undefined) return { kind: "range", ...reading, ...checkedRange(range, limits) };
   if (txn !== undefined) {
-    demand(isReadOnly(checkedTxn(txn, limits)), "a transaction that writes must be sent as a write");
+    demand(isReadOnly(checkedTxn(txn, limits)), "a transaction with writes must be sent as a write");
     return { kind: "readTxn", ...reading, txn: new Uint8Array(txn), bytesMax: limits.answerBytesMax };
   }
   if (lease !== undefined) {
-    demand(canonicalLease(lease.id) === lease.id, "the id of a lease has 16 hex digits");
+    demand(canonicalLease(lease.id) === lease.id, "lease ID must be 16 hex digits");
     return { kind: "lease", ...reading, lease: lease.id, keys: lease.keys };
   }
   if (request.leases !== undefined) return { kind: "leases", ...reading };
   if (request.members !== undefined) return { kind: "members", ...asked };
   if (request.accounts !== undefined) {
     const list = request.accounts;
-    demand(list === "none" || list === "users" || list === "roles", "the list of accounts is unknown");
+    demand(list === "none" || list === "users" || list === "roles", "unknown auth store list");
     return { kind: "accounts", ...asked, list };
   }
   if (request.inspect !== undefined) return { kind: "inspect", ...asked, limitsOf: "all" };
@@ -81,14 +81,14 @@ export function checkedCall(request: RemoteRequest, limits: MemberLimits): Answe
   if (backup !== undefined) return { kind: "backup", ...asked, backup };
   if (to !== undefined) return { kind: "moveLeader", ...asked, to: to === "" ? undefined : memberId(to) };
   if (change !== undefined) return { kind: "changeMember", ...asked, change: checkedChange(change) };
-  throw new EngineError("UNSUPPORTED", "this member does not know the call", { feature: "call", server: "member" });
+  throw new EngineError("UNSUPPORTED", "this member does not support the call", { feature: "call", server: "member" });
 }
 
 /** `others` is the number of watches that this thread already has. */
 export function checkedWatch(watch: ProtoMessage<"d_engine.remote.Watch">, others: number): WatchOrder {
   const { start, end } = withShortBounds(watch);
-  demand(watch.only >= 0 && watch.only < WIRE_FILTERS.length, "the filter of the watch is unknown");
-  demand(!watch.initial || watch.from_revision === 0, "a watch begins with what is there now, or at a revision");
+  demand(watch.only >= 0 && watch.only < WIRE_FILTERS.length, "unknown watch filter");
+  demand(!watch.initial || watch.from_revision === 0, "watch cannot have both initial and from_revision");
   return {
     interval: { start: new Uint8Array(start), end: end === undefined ? undefined : new Uint8Array(end) },
     fromRevision: watch.from_revision === 0 ? undefined : watch.from_revision,
@@ -113,17 +113,17 @@ function checkedWrite(
   let isOfAccounts = true;
   let isWide = false;
   for (let at = 0; at < bytes.length; at += reader.length) {
-    demand(commands < CLIENT_SESSION.window, `a write has at most ${CLIENT_SESSION.window} commands`);
+    demand(commands < CLIENT_SESSION.window, `write exceeds ${CLIENT_SESSION.window} commands`);
     isWide = checkNextCommand(reader, commands++, limits) || isWide;
     isUrgent &&= reader.op === command.OP_LEASE_RENEW;
     isOfAccounts &&= ACCOUNT_OPS.has(reader.op);
   }
-  demand(commands > 0, "a write has at least one command");
+  demand(commands > 0, "write contains no commands");
   const record = new Uint8Array(BATCH_PREFIX_BYTES + bytes.length);
   record.set(bytes, BATCH_PREFIX_BYTES);
   if (session !== undefined) {
     checkSessionOwner(session.low);
-    demand(session.acked < session.sequence, "a write comes after those that were acknowledged");
+    demand(session.acked < session.sequence, "write sequence must be greater than the acknowledged sequence");
     writeBatchSession(record, session);
   }
   return { record, commands, inSessions: session !== undefined, isUrgent, isOfAccounts, isWide, isRelayed: true };
@@ -132,24 +132,27 @@ function checkedWrite(
 /** Returns whether the command is wide. */
 function checkNextCommand(reader: command.CommandReader, place: number, limits: MemberLimits): boolean {
   const fault = reader.next();
-  demand(fault !== "end", "a command is cut off");
+  demand(fault !== "end", "truncated command");
   if (fault !== undefined) throw refused(fault);
   if (reader.length > limits.requestBytesMax) throw refused("requestBytes", limits.requestBytesMax);
   demand(CLIENT_OPS.has(reader.op), "only members may send this command");
   // Only a member may say that somebody has logged in or out.
   const change = reader.op === command.OP_ACCOUNTS ? readAccountChange(reader.value()) : undefined;
-  demand(change === undefined || !isTokenChange(change), "only members may send this");
+  demand(change === undefined || !isTokenChange(change), "only members may send this auth change");
   if (reader.op === command.OP_TXN) return isWideTxn(checkedTxn(reader.value(), limits));
   if (reader.op === command.OP_SESSION_CLOSE) checkSessionOwner(reader.word(1));
   if (reader.op === command.OP_SESSION_OPEN) {
     checkSessionOwner(place);
-    demand(reader.number(0) <= CLIENT_SESSION.window && reader.number(1) <= CLIENT_SESSION.lifeMs, "the session is too large");
+    demand(
+      reader.number(0) <= CLIENT_SESSION.window && reader.number(1) <= CLIENT_SESSION.lifeMs,
+      "session window or lifetime exceeds the limit",
+    );
   }
   return command.isWideWrite(reader);
 }
 
 function checkSessionOwner(lowWord: number): void {
-  demand((lowWord & 0xffff) === CLIENT_SESSION_PLACE, "the session is not that of a client");
+  demand((lowWord & 0xffff) === CLIENT_SESSION_PLACE, "not a client session");
 }
 
 function checkedTxn(bytes: Uint8Array, { txnOpsMax }: MemberLimits): TxnCommand {
@@ -168,8 +171,8 @@ function checkedKeys({
   const reader = new ReadReader(keys);
   let count = 0;
   while (count <= READS_MAX && reader.next() !== undefined) count++;
-  demand(count > 0 && count <= READS_MAX, `a read has 1 to ${READS_MAX} keys`);
-  demand(modRevisions.length === 0 || modRevisions.length === count, "a read of versions has one revision for each key");
+  demand(count > 0 && count <= READS_MAX, `read must contain 1 to ${READS_MAX} keys`);
+  demand(modRevisions.length === 0 || modRevisions.length === count, "mod_revisions must contain one revision per key");
   return { reads: new Uint8Array(keys), count, revision, modRevisions: modRevisions.length === 0 ? undefined : modRevisions };
 }
 
@@ -178,14 +181,14 @@ function checkedRange(
   limits: MemberLimits,
 ): Pick<Call<"range">, "request" | "bytesMax" | "pin" | "pinned"> {
   const [op] = checkedTxn(new Uint8Array(txn), limits).success;
-  demand(op?.kind === "range", "the transaction has no range");
-  demand(bytesMax === 0 || op.request.sortBy === "key", "pages are sorted by key");
+  demand(op?.kind === "range", "transaction contains no range");
+  demand(bytesMax === 0 || op.request.sortBy === "key", "a paged range must be sorted by key");
   return { request: op.request, bytesMax: Math.min(bytesMax, PAGE_BYTES_MAX), pin, pinned };
 }
 
 function checkedFreshness({ freshness }: RemoteRequest): Omit<Freshness, "timeoutMs"> {
   const consistency = WIRE_CONSISTENCIES[freshness?.consistency ?? 0];
-  demand(consistency !== undefined, "the consistency is unknown");
+  demand(consistency !== undefined, "unknown consistency level");
   return { consistency, minRevision: freshness?.min_revision ?? 0, stalenessMsMax: freshness?.staleness_ms_max };
 }
 
@@ -195,13 +198,13 @@ function checkedChange(change: ProtoMessage<"d_engine.remote.Change">): ClusterC
   const id = memberId(change.id);
   if (what === "remove" || what === "promote" || what === "demote" || what === "repair") return { what, id };
   if (what === "replace") return { what, id, by: memberId(change.by) };
-  demand(what === "add" || what === "update", "the change is unknown");
-  demand(areDialable(peerAddress), 'the address of a member is "host:port"');
+  demand(what === "add" || what === "update", "unknown membership change");
+  demand(areDialable(peerAddress), 'peer address must be "host:port"');
   return what === "add" ? { what, id, peerAddress, promotable } : { what, id, peerAddress };
 }
 
 function memberId(id: string): string {
-  demand(isMemberId(id), "the id of a member has 16 hex digits");
+  demand(isMemberId(id), "member ID must be 16 hex digits");
   return id;
 }
 

@@ -135,7 +135,7 @@ export class ServedStream implements WatchOutlet {
     else if (request.cancel !== undefined) this.#cancel(id);
     else if (credit !== undefined) this.#watches.get(id)?.credit(credit);
     else if (request.progress !== undefined) this.#watches.get(id)?.member.requestProgress();
-    else if (this.#calls.has(id) || this.#watches.has(id)) throw invalidArgument("request", "its id is in use");
+    else if (this.#calls.has(id) || this.#watches.has(id)) throw invalidArgument("request", "request ID is already in use");
     else if (watch === undefined) this.#relay(request);
     else {
       const relayed = new RelayedWatch(
@@ -157,7 +157,7 @@ export class ServedStream implements WatchOutlet {
    */
   async #greet(seenRevision: number, timeoutMs: number): Promise<void> {
     const { context, reads, status } = this.#engine;
-    if (this.#isGreeting) throw invalidArgument("request", "a stream has one greeting");
+    if (this.#isGreeting) throw invalidArgument("request", "duplicate handshake on this stream");
     this.#isGreeting = true;
     if (reads.revision() < seenRevision || status.node.clusterId === "")
       await status.readMembers({ timeoutMs: Math.min(timeoutMs, STREAM_WAIT_MS_MAX), signal: this.#closed.signal });
@@ -199,7 +199,7 @@ export class ServedStream implements WatchOutlet {
     const bytes = reserveOf(call) === RESERVE.none ? CALL_BYTES + askedBytes : 0;
     if (this.#calls.size >= RELAYED_MAX || !this.#options.room.reserveFairly(bytes)) {
       const details = { limit: "remoteCalls", max: RELAYED_MAX, retryAfterMs: RETRY_AFTER_CALLS_MS };
-      throw new EngineError("OVERLOADED", "too many calls of remote clients are under way on this member", details);
+      throw new EngineError("OVERLOADED", "too many remote calls in flight on this member", details);
     }
     const relayed = { call, bytes, id: 0, isPutOff: false, resultBytes: 0 };
     this.#calls.set(call.call, relayed);
@@ -219,7 +219,7 @@ export class ServedStream implements WatchOutlet {
     if (!this.#waitingWrites.has(relayed) || writes.queued.freeBytes >= 0) return;
     this.#cancel(relayed.call.call);
     const details = { limit: "pendingBytes", max: writes.queued.bytesMax, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-    throw new EngineError("OVERLOADED", `more than ${details.max} bytes of writes are waiting: nothing was changed`, details);
+    throw new EngineError("OVERLOADED", `queued writes exceed ${details.max} bytes: the write was not applied`, details);
   }
 
   /** Passes writes to the node for as long as there is memory for their results. */
@@ -275,7 +275,7 @@ export class ServedStream implements WatchOutlet {
     if (call.kind !== "backup" || call.backup === 0) return call;
     const first = this.#calls.get(call.backup);
     if (first?.call.kind === "backup" && first.call.backup === 0) return { ...call, backup: first.id };
-    throw new EngineError("UNAVAILABLE", "the backup has ended with the connection on which it began", { reason: "noEndpoint" });
+    throw new EngineError("UNAVAILABLE", "backup was aborted because its connection closed", { reason: "noEndpoint" });
   }
 
   #onAnswer(relayed: Relayed, answer: FromNode): void {
@@ -399,7 +399,7 @@ export class ServedStream implements WatchOutlet {
 }
 
 function notServing(): EngineError {
-  return new EngineError("CLOSED", "this member serves no clients any more", {});
+  return new EngineError("CLOSED", "this member is no longer serving clients", {});
 }
 
 function publicStatus(status: NodeStatus): NodeStatus {

@@ -40,7 +40,7 @@ export class CallWatches {
    */
   until(
     order: { readonly intervals: readonly KeyInterval[] } & Pick<EventOrder, "fromRevision" | "only">,
-    onEvents: (events: PackedEvents, taken: () => void) => "stop" | "go on",
+    onEvents: (events: PackedEvents, taken: () => void) => "stop" | "continue",
   ): Promise<void> {
     if (this.#ended !== undefined) return Promise.reject(this.#ended);
     const { intervals, fromRevision, only } = order;

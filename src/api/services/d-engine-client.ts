@@ -85,7 +85,7 @@ export function clusterManagementService(
       try {
         if (change === "replace") await cluster.replace(id, by, options);
         else if (change === "remove" || change === "demote" || change === "moveLeader") await cluster[change](id, options);
-        else throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "the change must be remove, demote, replace or moveLeader");
+        else throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "change must be one of remove, demote, replace or moveLeader");
         return {};
       } catch (error) {
         throw wireError(error);
@@ -128,7 +128,7 @@ async function write(context: ServiceContext, { command }: WriteRequest, caller:
     const { key, expected_value: expected, new_value: value } = command.compare_and_swap;
     return { write_result: { succeeded: await client.compareAndSwap(key, expected, value) } };
   }
-  return { error: ERRORS.INVALID_REQUEST, metadata: { debug_message: "the request must have a command" } };
+  return { error: ERRORS.INVALID_REQUEST, metadata: { debug_message: "request has no command" } };
 }
 
 async function read(context: ServiceContext, request: ReadRequest): Promise<ClientResponse> {
@@ -137,7 +137,7 @@ async function read(context: ServiceContext, request: ReadRequest): Promise<Clie
   if (keys.length === 0 || keys.length > READ_KEYS_MAX || (policy !== undefined && consistency === undefined))
     return {
       error: ERRORS.INVALID_REQUEST,
-      metadata: { debug_message: "the request must have 1 to 65,536 keys and a known policy" },
+      metadata: { debug_message: `request must have 1 to ${READ_KEYS_MAX} keys and a valid consistency policy` },
     };
   const found = await context.backend.client.getMany(keys, { consistency });
   const results: MessageInit<"d_engine.client.ClientResult">[] = [];
@@ -275,7 +275,7 @@ function watch(
 function watchedInterval(key: Uint8Array, isPrefix: boolean): KeyInterval {
   if (!isPrefix && key.length > 0) return intervalOf(key);
   if (key.length === 0 || key[0] !== SLASH || key.at(-1) !== SLASH)
-    throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "the request must have a key, or a prefix that begins and ends with a slash");
+    throw new RpcError(GrpcStatus.INVALID_ARGUMENT, "request must have a key, or a prefix that starts and ends with a slash");
   if (key.length === 1) return { start: new Uint8Array(0), end: undefined };
   return { start: key, end: prefixEnd(key) };
 }
@@ -313,5 +313,5 @@ async function watchMembership(
     const hasRoom = call.send({ members: idsOf("voter"), learners: idsOf("learner"), committed_index: index });
     if (!hasRoom) await call.writable();
   }
-  if (!call.isCancelled) throw new RpcError(GrpcStatus.UNAVAILABLE, "the server is stopping");
+  if (!call.isCancelled) throw new RpcError(GrpcStatus.UNAVAILABLE, "server is shutting down");
 }

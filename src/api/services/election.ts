@@ -135,7 +135,7 @@ async function observe(context: ServiceContext, name: Uint8Array, call: ObserveC
 }
 
 /** Sends the leader's proclamations until its key is deleted. */
-function tell(context: ServiceContext, call: ObserveCall, events: PackedEvents, taken: () => void): "stop" | "go on" {
+function tell(context: ServiceContext, call: ObserveCall, events: PackedEvents, taken: () => void): "stop" | "continue" {
   let at = 0;
   for (let i = 0; i < events.count; i++) {
     const event = decodeWatchEvent(events.bytes, at);
@@ -145,5 +145,5 @@ function tell(context: ServiceContext, call: ObserveCall, events: PackedEvents, 
   }
   // Backpressure: take more events only once the client has read these.
   call.writable().then(taken, () => {});
-  return "go on";
+  return "continue";
 }

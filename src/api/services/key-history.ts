@@ -92,7 +92,7 @@ async function page(
       if (versions.length >= PAGE_VERSIONS_MAX || bytes >= PAGE_BYTES_MAX) return { versions, next: batch.revision + 1 };
       if (batch.kind === "progress") watch.requestProgress().catch(() => {});
     }
-    throw new EngineError("CLOSED", "the engine is closed", {});
+    throw new EngineError("CLOSED", "engine is closed", {});
   } finally {
     await watch.close();
   }

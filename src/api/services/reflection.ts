@@ -34,7 +34,7 @@ function answerOf(request: Request): Response {
     return filesFrom(protoFileNamed(request.file_by_filename), request.file_by_filename);
   if (request.file_containing_symbol !== undefined)
     return filesFrom(fileWith(request.file_containing_symbol), request.file_containing_symbol);
-  return { error_response: { error_code: UNIMPLEMENTED, error_message: "there are no extensions" } };
+  return { error_response: { error_code: UNIMPLEMENTED, error_message: "extensions are not supported" } };
 }
 
 /** Returns the file that defines a message, enum, service or method. */

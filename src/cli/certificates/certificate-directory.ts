@@ -74,14 +74,14 @@ export class CertificateDirectory {
 
   /** CA rotation, step 1: adds a second CA, which is trusted everywhere but signs nothing yet. */
   addAuthority(): void {
-    if (this.#authorities.length !== 1) throw refused("there are two authorities already: use or drop one");
+    if (this.#authorities.length !== 1) throw refused("there are already two CAs: use or drop one first");
     this.#saveAuthorities([...this.#authorities, makeAuthority()]);
     this.#writeTrusted();
   }
 
   /** CA rotation, step 2: reissues all certificates with the other CA. */
   useAuthority(): void {
-    if (this.#authorities.length !== 2) throw refused("there is no second authority to use: add one first");
+    if (this.#authorities.length !== 2) throw refused("there is no second CA to use: add one first");
     const before = this.#authorities;
     this.#authorities = before.toReversed();
     for (const issued of this.list()) this.renew(issued, issued.lifeMs);
@@ -90,7 +90,7 @@ export class CertificateDirectory {
 
   /** CA rotation, step 3: stops trusting all but the signing CA. */
   dropAuthority(): void {
-    if (this.#authorities.length !== 2) throw refused("there is one authority, and it is in use");
+    if (this.#authorities.length !== 2) throw refused("cannot drop the only CA");
     this.#saveAuthorities(this.#authorities.slice(0, 1));
     this.#writeTrusted();
   }
@@ -143,7 +143,7 @@ export class CertificateDirectory {
 function makeAuthority(): KeyPair {
   const key = makeKey();
   // A unique name keeps the two CAs apart during rotation.
-  const name = `d-engine authority ${randomUUID().slice(0, 8)}`;
+  const name = `d-engine CA ${randomUUID().slice(0, 8)}`;
   return { cert: makeCertificate({ name, kind: "authority", hosts: [], lifeMs: AUTHORITY_LIFE_MS }, key), key };
 }
 

@@ -16,6 +16,6 @@ export function writePem(file: string, text: string): void {
   } catch (cause) {
     rmSync(partial, { force: true });
     const reason = FileError.is(cause) ? cause.errno : ((cause as NodeJS.ErrnoException).code ?? String(cause));
-    throw new ExitError(EXIT.refused, `${file} cannot be written: ${reason}`, { cause });
+    throw new ExitError(EXIT.refused, `failed to write ${file}: ${reason}`, { cause });
   }
 }

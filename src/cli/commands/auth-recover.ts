@@ -30,7 +30,7 @@ export const authRecover: ProgramCommand = {
   },
   run: async (line, world) => {
     const given = line.text("data-dir");
-    if (given === undefined) throw usageError("--data-dir is missing");
+    if (given === undefined) throw usageError("--data-dir is required");
     const directory = path.resolve(given);
     const timeoutMs = timeoutOf(line, TIMEOUT_MS);
     // Loaded lazily, so that other commands start faster.
@@ -40,18 +40,18 @@ export const authRecover: ProgramCommand = {
       import("../../client/auth/passwords.ts"),
     ]);
     if (foundedMember(directory) === undefined)
-      throw new ExitError(EXIT.refused, `${directory} has no data of a member, or this user may not read them`);
+      throw new ExitError(EXIT.refused, `${directory} contains no member data, or is not readable by this user`);
     const hash = await hashPassword(await newPassword("root", line, world));
     if ((await directoryInUse(directory)) === undefined) {
       await leaveRecoveryRequest(directory, { hash });
-      const text = "the member is stopped: root gets the new password if you start it with d-engine serve within an hour\n";
+      const text = "member is stopped: the new root password takes effect if you start it with d-engine serve within an hour\n";
       await printAnswer(line, world, { user: "root", applied: false }, text);
       return EXIT.done;
     }
     const id = randomUUID();
     await leaveRecoveryRequest(directory, { hash, id });
     await awaitAnswer(directory, id, withTimeLimit(world.signal, timeoutMs));
-    await printAnswer(line, world, { user: "root", applied: true }, "user root has the new password, and the role root\n");
+    await printAnswer(line, world, { user: "root", applied: true }, "user root: password reset and role root granted\n");
     return EXIT.done;
   },
 };
@@ -60,13 +60,14 @@ async function awaitAnswer(directory: string, id: string, signal: AbortSignal): 
   while (!signal.aborted) {
     await pause(LOOK_MS, signal);
     const answer = await takeRecoveryAnswer(directory, id);
-    if (answer?.problem !== undefined) throw new ExitError(EXIT.mayHaveApplied, `${answer.problem} (it may have been done)`);
+    if (answer?.problem !== undefined)
+      throw new ExitError(EXIT.mayHaveApplied, `${answer.problem} (the change may have been applied)`);
     if (answer !== undefined) return;
   }
   if (!(await withdrawRecoveryRequest(directory)))
-    throw new ExitError(EXIT.mayHaveApplied, "the member has taken the request, and has not answered: see its log");
+    throw new ExitError(EXIT.mayHaveApplied, "the member accepted the request but did not respond: check its log");
   throw new ExitError(
     EXIT.unavailable,
-    "the member has not taken the request: its cluster has no majority, or an application embeds it and must use engine.auth",
+    "the member did not pick up the request: its cluster has no quorum, or it is embedded in an application, which must use engine.auth",
   );
 }

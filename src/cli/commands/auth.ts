@@ -18,7 +18,7 @@ const authEnable = accountsCommand(
       await remote.call("etcdserverpb.Auth", "AuthEnable", {});
     } catch (error) {
       if (says(error, "root user does not exist"))
-        throw new ExitError(EXIT.refused, "there is no user root: add it first, with d-engine user add root");
+        throw new ExitError(EXIT.refused, "user root does not exist: create it with d-engine user add root");
       if (!says(error, "root user does not have root role")) throw error;
       await remote.call("etcdserverpb.Auth", "RoleAdd", { name: "root" }).catch((refusal: unknown) => {
         if (!says(refusal, "role name already exists")) throw refusal;
@@ -26,7 +26,7 @@ const authEnable = accountsCommand(
       await remote.call("etcdserverpb.Auth", "UserGrantRole", { user: "root", role: "root" });
       await remote.call("etcdserverpb.Auth", "AuthEnable", {});
     }
-    return { json: { enabled: true }, text: "auth is on" };
+    return { json: { enabled: true }, text: "authentication enabled" };
   },
 );
 
@@ -38,7 +38,7 @@ const authDisable = accountsCommand(
   },
   async (remote) => {
     await remote.call("etcdserverpb.Auth", "AuthDisable", {});
-    return { json: { enabled: false }, text: "auth is off" };
+    return { json: { enabled: false }, text: "authentication disabled" };
   },
 );
 
@@ -52,7 +52,12 @@ const authStatus: ProgramCommand = {
   run: (line, world) =>
     withRemote(line, world, async (remote) => {
       const { enabled, authRevision: revision } = await remote.call("etcdserverpb.Auth", "AuthStatus", {});
-      await printAnswer(line, world, { enabled, revision }, `auth is ${enabled ? "on" : "off"}, at revision ${revision}\n`);
+      await printAnswer(
+        line,
+        world,
+        { enabled, revision },
+        `authentication is ${enabled ? "enabled" : "disabled"} (auth revision ${revision})\n`,
+      );
       return EXIT.done;
     }),
 };

@@ -31,7 +31,7 @@ test(
       "--timeout",
       "2s",
     ]);
-    assert.equal(stranger.code, EXIT.unavailable, "a client without a certificate is refused");
+    assert.equal(stranger.code, EXIT.unavailable, "a client without a certificate is rejected");
     const termOf = async (): Promise<number> => JSON.parse((await cluster.call("status", "-o", "json")).stdout).term;
     const term = await termOf();
 
@@ -56,7 +56,7 @@ test(
     isOver = true;
     await writing;
     assert.ok(written > 3, `${written} writes`);
-    assert.equal(await termOf(), term, "the leader has stayed the same");
+    assert.equal(await termOf(), term, "the leader has not changed");
 
     // After a restart, both the member and its peers present only the new certificates.
     const last = cluster.servers.programs()[2]!;
@@ -139,6 +139,6 @@ test("certificates are created, listed and renewed, and keys stay unchanged and 
   assert.equal(
     (JSON.parse((await certs("list", "-o", "json")).stdout) as unknown[]).length,
     3,
-    "a refused command has made no certificate",
+    "a rejected command creates no certificate",
   );
 });

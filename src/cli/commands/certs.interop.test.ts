@@ -7,7 +7,7 @@ import { temporaryDirectory } from "../test/processes.ts";
 import { run } from "../test/world.ts";
 import { NAMES, SecureCluster } from "../test/secure-cluster.ts";
 
-const NO_ETCDCTL = spawnSync("etcdctl", ["version"]).status === 0 ? false : "there is no etcdctl on this machine";
+const NO_ETCDCTL = spawnSync("etcdctl", ["version"]).status === 0 ? false : "etcdctl is not installed";
 
 test("etcdctl works with a generated client certificate", { timeout: 120_000, skip: NO_ETCDCTL }, async (context) => {
   const directory = temporaryDirectory(context);

@@ -51,7 +51,7 @@ async function show(issued: readonly Issued[], line: CommandLine, world: World):
       expires.toISOString().slice(0, 10),
       hosts.join(","),
     ]);
-    await world.print(table([["name", "for a", "valid until", "hosts"], ...rows]));
+    await world.print(table([["name", "kind", "expires", "hosts"], ...rows]));
   }
   return issued.length === 0 ? EXIT.no : EXIT.done;
 }
@@ -69,14 +69,15 @@ const create: ProgramCommand = {
     ],
   },
   run: async (line, world) => {
-    if (line.rest.length === 0) throw usageError("name members and clients, such as n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3 backup");
+    if (line.rest.length === 0)
+      throw usageError("specify members and clients, for example: n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3 backup");
     const wanted = line.rest.map(requestOf);
     const life = lifeMs(line);
     const directory = await openDirectory(line);
     for (const { name } of wanted) {
-      if (wanted.filter((each) => each.name === name).length > 1) throw usageError(`${name} is named twice`);
+      if (wanted.filter((each) => each.name === name).length > 1) throw usageError(`duplicate name ${name}`);
       if (directory.has(name))
-        throw new ExitError(EXIT.refused, `${name} has a certificate: renew it, or remove its directory first`);
+        throw new ExitError(EXIT.refused, `${name} already has a certificate: renew it, or remove its directory first`);
     }
     for (const request of wanted) directory.create(request, life);
     return show(
@@ -102,7 +103,7 @@ const renew: ProgramCommand = {
     const directory = await openDirectory(line);
     const due = directory.list().filter((issued) => line.flag("all") || issued.isDue);
     for (const issued of due) directory.renew(issued, life);
-    if (due.length === 0) world.say("no certificate is due");
+    if (due.length === 0) world.say("no certificates are due for renewal");
     const names = due.map(({ name }) => name);
     await show(
       directory.list().filter(({ name }) => names.includes(name)),
@@ -125,14 +126,14 @@ const list: ProgramCommand = {
 
 /** Instructions printed after each step. */
 const NEXT: Readonly<Record<string, string>> = {
-  add: "ca.pem trusts the old and the new authority. Copy it to every member and client, then: d-engine certs authority use",
-  use: "the new authority has signed all certificates. Copy cert.pem to every member and client, then: d-engine certs authority drop",
-  drop: "ca.pem trusts only the new authority. Copy it to every member and client",
+  add: "ca.pem now trusts both the old and the new CA. Copy it to every member and client, then run: d-engine certs ca use",
+  use: "all certificates were reissued by the new CA. Copy cert.pem to every member and client, then run: d-engine certs ca drop",
+  drop: "ca.pem now trusts only the new CA. Copy it to every member and client",
 };
 
 const authority: ProgramCommand = {
   spec: {
-    name: "certs authority",
+    name: "certs ca",
     summary: "Rotate the certificate authority without downtime, in three steps: add, use, drop.",
     words: [{ name: "step" }],
     options: [DIRECTORY_OPTION],
@@ -156,7 +157,8 @@ export const certsCommands: readonly ProgramCommand[] = [create, renew, list, au
 /** Parses "n1=10.0.0.1,db-1.example", or a bare client name. */
 function requestOf(text: string): Pick<Issued, "name" | "kind" | "hosts"> {
   const [, name, list = ""] = /^([\w][\w.-]{0,63})(?:=(.+))?$/.exec(text) ?? [];
-  if (name === undefined) throw usageError(`${JSON.stringify(text)} is neither NAME=HOST,... nor a client's NAME`);
+  if (name === undefined)
+    throw usageError(`invalid argument ${JSON.stringify(text)}: expected NAME=HOST,... for a server or NAME for a client`);
   if (list === "") return { name, kind: "client", hosts: [] };
   return { name, kind: "server", hosts: [...new Set([...list.split(",").map((each) => hostOf(each.trim())), ...LOCAL_HOSTS])] };
 }
@@ -167,7 +169,6 @@ function hostOf(text: string): string {
   const host = (parseAddress(place) ?? parseAddress(`${place}:0`) ?? parseAddress(`[${place}]:0`))?.host;
   // Allow wildcard names, which the pods of a StatefulSet need.
   const wildcard = place.startsWith("*.") ? parseAddress(`${place.slice(2)}:0`)?.host : undefined;
-  if (host === undefined && wildcard === undefined)
-    throw usageError(`${JSON.stringify(text)} is neither a host's name nor an address`);
+  if (host === undefined && wildcard === undefined) throw usageError(`invalid host name or address ${JSON.stringify(text)}`);
   return host ?? `*.${wildcard}`;
 }

@@ -47,14 +47,12 @@ export const checkPerf: ProgramCommand = {
     if (clients < 1 || clients > CHECK_PERF_CLIENTS_MAX)
       throw usageError(`--clients must be from 1 to ${CHECK_PERF_CLIENTS_MAX}`);
     const prefix = encodeText(line.text("prefix") ?? "d-engine/check-perf/");
-    if (prefix.length === 0) throw usageError("an empty prefix is every key, and they are deleted at the end");
+    if (prefix.length === 0) throw usageError("--prefix must not be empty: all keys under it are deleted after the test");
     return withRemote(line, world, async (remote) => {
       const range = { key: prefix, range_end: prefixRangeEnd(prefix) };
       const { count } = await remote.call("etcdserverpb.KV", "Range", { ...range, count_only: true });
       if (count > 0)
-        throw usageError(
-          `there are ${count} keys under the prefix already, and they would be deleted: choose another with --prefix`,
-        );
+        throw usageError(`prefix already contains ${count} keys, which the test would delete: choose another with --prefix`);
       const tookMs = new Float64Array(SAMPLES_MAX);
       let writes = 0;
       let failures = 0;
@@ -104,7 +102,7 @@ export const checkPerf: ProgramCommand = {
         line,
         world,
         { ...found, pass: !isSlow },
-        `${isSlow ? "SLOW" : "ok"}: ${found.writesPerSecond} writes per second by ${clients} clients; p50 ${found.p50Ms} ms, p99 ${found.p99Ms} ms, longest ${found.maxMs} ms; ${failures} failed${firstFailure === "" ? "" : ` (${firstFailure})`}\n`,
+        `${isSlow ? "SLOW" : "ok"}: ${found.writesPerSecond} writes per second with ${clients} clients; p50 ${found.p50Ms} ms, p99 ${found.p99Ms} ms, max ${found.maxMs} ms; ${failures} failed${firstFailure === "" ? "" : ` (${firstFailure})`}\n`,
       );
       return isSlow ? EXIT.no : EXIT.done;
     });

@@ -13,7 +13,7 @@ export const compact: ProgramCommand = {
   run: async (line, world) => {
     const word = line.word("revision");
     const revision = /^\d+$/.test(word) ? Number(word) : Number.NaN;
-    if (!Number.isSafeInteger(revision) || revision < 1) throw usageError("REVISION must be a whole number of at least 1");
+    if (!Number.isSafeInteger(revision) || revision < 1) throw usageError("REVISION must be a positive integer");
     return withRemote(line, world, async (remote) => {
       await remote.call("etcdserverpb.KV", "Compact", { revision, physical: line.flag("physical") });
       await printAnswer(line, world, { compactRevision: revision }, `compacted to revision ${revision}\n`);

@@ -7,7 +7,7 @@ import { EXIT } from "../exit.ts";
 import { run } from "../test/world.ts";
 
 const missing = (shell: string): string | false =>
-  spawnSync(shell, ["-c", "true"]).status === 0 ? false : `there is no ${shell} on this machine`;
+  spawnSync(shell, ["-c", "true"]).status === 0 ? false : `${shell} is not installed`;
 
 async function script(shell: string): Promise<string> {
   const { code, stdout } = await run(["completion", shell]);
@@ -35,7 +35,7 @@ test("bash completes commands, subcommands and options", { skip: missing("bash")
   assert.deepEqual(offered(source, ["lease", "timetolive", "--k"]), ["--keys", "--key"]);
   assert.deepEqual(offered(source, ["put", "--le"]), ["--lease"]);
   assert.deepEqual(offered(source, ["get", "a", "--pre"]), ["--prefix"]);
-  assert.deepEqual(offered(source, ["serve", "--snapshot"]), [], "a setting without effect is not offered");
+  assert.deepEqual(offered(source, ["serve", "--snapshot"]), [], "an ignored setting is not offered");
 });
 
 test("zsh loads its script", { skip: missing("zsh") }, async () => {

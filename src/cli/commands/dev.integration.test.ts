@@ -5,7 +5,8 @@ import { test } from "node:test";
 import { Program, temporaryDirectory } from "../test/processes.ts";
 import { CLI } from "../../../test/support/paths.ts";
 
-const skip = !/util-linux/.test(String(spawnSync("script", ["--version"]).stdout)) && "a terminal needs script of util-linux";
+const skip =
+  !/util-linux/.test(String(spawnSync("script", ["--version"]).stdout)) && "script(1) from util-linux is not installed";
 const CTRL_D = "\u0004";
 
 for (const isBusy of [false, true]) {

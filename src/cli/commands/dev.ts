@@ -43,7 +43,7 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
   },
   run: async (line, world) => {
     const count = line.number("nodes") ?? 3;
-    if (count < 1 || count > NODES_MAX) throw usageError(`--nodes must be from 1 to ${NODES_MAX}`);
+    if (count < 1 || count > NODES_MAX) throw usageError(`--nodes must be between 1 and ${NODES_MAX}`);
     const ports = await choosePorts(line.number("port"), 2 * count, world);
     // Loaded lazily, so that other commands start faster.
     const [{ Engine }, { serve: startServer }] = await Promise.all([import("../../index.ts"), import("../../server/index.ts")]);
@@ -97,7 +97,7 @@ export const devOf = (all: () => readonly ProgramCommand[]): ProgramCommand => (
 async function choosePorts(first: number | undefined, count: number, world: World): Promise<readonly number[]> {
   if (first === 0) return freePorts(count);
   const firstMax = PORT_MAX - count + 1;
-  if (first !== undefined && (first < 0 || first > firstMax)) throw usageError(`--port must be from 0 to ${firstMax}`);
+  if (first !== undefined && (first < 0 || first > firstMax)) throw usageError(`--port must be between 0 and ${firstMax}`);
   const ports = Array.from({ length: count }, (_, i) => (first ?? DEFAULT_PORT) + i);
   const busy = ports[(await Promise.all(ports.map(isPortFree))).indexOf(false)];
   if (busy === undefined) return ports;
@@ -106,7 +106,7 @@ async function choosePorts(first: number | undefined, count: number, world: Worl
       EXIT.refused,
       `cannot listen on 127.0.0.1:${busy}: the cluster needs ${count} consecutive free ports; choose another --port, or --port 0 for random ones`,
     );
-  world.say(`port ${busy} is in use, so the cluster listens on random ports`);
+  world.say(`port ${busy} is in use; listening on random ports instead`);
   return freePorts(count);
 }
 
@@ -163,9 +163,10 @@ async function runLine(words: readonly string[], dev: Dev, world: World): Promis
   }
   if (first === "stop" || first === "start") {
     const node = dev.nodes.find(({ name }) => name === second);
-    if (node === undefined) throw usageError(`${first} needs one of ${dev.nodes.map(({ name }) => name).join(", ")}`);
+    if (node === undefined)
+      throw usageError(`${first} requires a node name: one of ${dev.nodes.map(({ name }) => name).join(", ")}`);
     if ((first === "start") === (node.running !== undefined))
-      throw usageError(`${node.name} ${first === "start" ? "runs already" : "is stopped already"}`);
+      throw usageError(`${node.name} is already ${first === "start" ? "running" : "stopped"}`);
     await (first === "start" ? dev.start(node) : dev.stop(node));
     return world.say(`${node.name} ${first === "start" ? "started" : "stopped"}; "nodes" shows the leader`);
   }
@@ -176,7 +177,7 @@ async function runLine(words: readonly string[], dev: Dev, world: World): Promis
     return world.print(`${known.map(({ spec }) => `${spec.name}\n`).join("")}nodes\nstop NAME\nstart NAME\nexit\n`);
   const command =
     known.find(({ spec }) => spec.name === words.slice(0, 2).join(" ")) ?? known.find(({ spec }) => spec.name === first);
-  if (command === undefined) throw usageError(`no command ${JSON.stringify(first)}; help lists them`);
+  if (command === undefined) throw usageError(`unknown command ${JSON.stringify(first)}; type help for a list`);
   const endpoints = dev.nodes.filter(({ running }) => running !== undefined).map(({ client }) => client);
   const environment = { ...world.environment, D_ENGINE_ENDPOINTS: endpoints.join(",") };
   const inner: World = {
@@ -184,7 +185,7 @@ async function runLine(words: readonly string[], dev: Dev, world: World): Promis
     environment,
     get stdin(): never {
       throw usageError(
-        "the prompt uses standard input: write values and passwords as words, or use another terminal with --endpoints",
+        "standard input is in use by the prompt: pass values and passwords as arguments, or use another terminal with --endpoints",
       );
     },
   };

@@ -22,10 +22,10 @@ export const elect: ProgramCommand = {
   run: async (line, world) => {
     const name = line.word("election");
     const value = line.optionalWord("value");
-    if (name === "") throw usageError("ELECTION is empty");
-    if (line.flag("listen") && value !== undefined) throw usageError("--listen takes no VALUE");
+    if (name === "") throw usageError("ELECTION must not be empty");
+    if (line.flag("listen") && value !== undefined) throw usageError("VALUE cannot be used with --listen");
     if (!line.flag("listen") && value === undefined)
-      throw usageError("VALUE is missing: the others see it while this process leads");
+      throw usageError("missing argument VALUE, which observers see while this process is the leader");
     if (value === undefined) {
       const observing = withClient(line, world, (connected) => observe(connected, name, isJson(line, world), world));
       return observing.catch((error: unknown) => doneIfInterrupted(error, world));

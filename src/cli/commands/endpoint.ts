@@ -33,10 +33,9 @@ export async function atEach<T>(
       const { members } = await first.call("etcdserverpb.Cluster", "MemberList", {});
       endpoints = members.flatMap(({ clientURLs }) => splitEndpoints(clientURLs.join(",")));
       const silent = members.filter(({ clientURLs }) => clientURLs.length === 0).map(({ ID, name }) => (name === "" ? ID : name));
-      if (silent.length > 0)
-        world.say(`these members were not asked, because they do not say where clients reach them: ${silent.join(", ")}`);
+      if (silent.length > 0) world.say(`skipping members that advertise no client URLs: ${silent.join(", ")}`);
       if (endpoints.length === 0)
-        throw new ExitError(EXIT.refused, "no member says where clients reach it: name the servers with --endpoints");
+        throw new ExitError(EXIT.refused, "no member advertises client URLs: specify the servers with --endpoints");
     }
   } finally {
     await first.close();
@@ -166,8 +165,8 @@ export const endpointHealth: ProgramCommand = {
       for (const { endpoint, error, tookMs } of found)
         await world.print(
           error === undefined
-            ? `${endpoint} is healthy: answered in ${tookMs.toFixed(1)} ms\n`
-            : `${endpoint} is not healthy: ${error}\n`,
+            ? `${endpoint} is healthy: responded in ${tookMs.toFixed(1)} ms\n`
+            : `${endpoint} is unhealthy: ${error}\n`,
         );
     return found.some(({ error }) => error !== undefined) ? EXIT.no : EXIT.done;
   },

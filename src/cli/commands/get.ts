@@ -44,7 +44,7 @@ export const get: ProgramCommand = {
     const json = isJson(line, world);
     const isOne = line.optionalWord("end") === undefined && !["prefix", "from-key", "all"].some((name) => line.flag(name));
     if (line.flag("raw") && (!isOne || json || line.flag("count-only") || line.flag("keys-only")))
-      throw usageError("--raw shows the value of one KEY, and nothing else");
+      throw usageError("--raw requires a single KEY and cannot be combined with other output options");
     // Text output can be streamed page by page. Sorting, counting and JSON need the whole response.
     const isPaged = !json && !line.flag("count-only") && request.sort_order === undefined && request.limit === 0;
     const target = clientTargetOf(keyRangeOf(line));
@@ -109,7 +109,7 @@ function asJson(answer: ProtoMessage<"etcdserverpb.RangeResponse">, line: Comman
 async function printText(answer: ProtoMessage<"etcdserverpb.RangeResponse">, line: CommandLine, world: World): Promise<void> {
   if (line.flag("count-only")) return world.print(`${answer.count}\n`);
   for (const kv of answer.kvs) await printPair(kv, line, world);
-  if (answer.more) world.say(`${answer.kvs.length} of ${answer.count} are shown`);
+  if (answer.more) world.say(`showing ${answer.kvs.length} of ${answer.count} keys`);
 }
 
 function printPair(kv: Readonly<Record<"key" | "value", Uint8Array>>, line: CommandLine, world: World): Promise<void> {

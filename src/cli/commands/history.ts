@@ -36,7 +36,7 @@ export const history: ProgramCommand = {
   run: (line, world) => {
     const key = line.word("key");
     const limit = line.number("limit") ?? LIMIT;
-    if (key === "") throw usageError("an empty KEY does not exist");
+    if (key === "") throw usageError("KEY must not be empty");
     if (limit < 0) throw usageError("--limit cannot be negative");
     return withRemote(line, world, async (remote) => {
       const { versions, more } = await readVersions(
@@ -59,7 +59,7 @@ export const history: ProgramCommand = {
       ]);
       const text = rows.length === 0 ? "" : table([["revision", "kind", "author", "value"], ...rows]);
       await printAnswer(line, world, { versions: json, more }, text);
-      if (more) world.say(`there are more than these ${limit}: --limit 0 shows all`);
+      if (more) world.say(`showing only ${limit} versions; use --limit 0 to show all`);
       return versions.length === 0 ? EXIT.no : EXIT.done;
     });
   },
@@ -90,5 +90,5 @@ async function readVersions(
 
 function explain(error: unknown): never {
   if (!RpcError.is(error) || error.code !== GrpcStatus.UNIMPLEMENTED) throw error;
-  throw new ExitError(EXIT.refused, "this server does not tell the history of a key: try watch KEY --rev REVISION");
+  throw new ExitError(EXIT.refused, "this server does not support key history: try watch KEY --rev REVISION");
 }

@@ -23,7 +23,7 @@ export const leaseGrant: ProgramCommand = {
     const word = line.word("seconds");
     const seconds = Number(word);
     if (!/^\d+$/.test(word) || !Number.isSafeInteger(seconds) || seconds < 1)
-      throw usageError("SECONDS must be a whole number of at least 1");
+      throw usageError("SECONDS must be a positive integer");
     const id = line.text("id");
     return withRemote(line, world, async (remote) => {
       const answer = await remote.call("etcdserverpb.Lease", "LeaseGrant", {
@@ -52,7 +52,7 @@ export const leaseRevoke: ProgramCommand = {
       return EXIT.done;
     } catch (error) {
       if (!RpcError.is(error) || error.code !== GrpcStatus.NOT_FOUND) throw error;
-      world.say(`there is no lease ${leaseId(line.word("id"))}`);
+      world.say(`lease ${leaseId(line.word("id"))} not found`);
       return EXIT.no;
     } finally {
       await remote.close();
@@ -81,9 +81,9 @@ export const leaseTimeToLive: ProgramCommand = {
         );
       } else if (isThere) {
         await world.print(
-          `${answer.TTL} of ${answer.grantedTTL} seconds left\n${answer.keys.map((key) => `${shown(key)}\n`).join("")}`,
+          `${answer.TTL} of ${answer.grantedTTL} seconds remaining\n${answer.keys.map((key) => `${shown(key)}\n`).join("")}`,
         );
-      } else world.say(`there is no lease ${answer.ID}`);
+      } else world.say(`lease ${answer.ID} not found`);
       return isThere ? EXIT.done : EXIT.no;
     });
   },
@@ -122,7 +122,7 @@ export const leaseKeepAlive: ProgramCommand = {
         }
       } catch (error) {
         if (!EngineError.is(error, "NOT_FOUND")) throw error;
-        world.say(`lease ${id} is gone`);
+        world.say(`lease ${id} expired or was revoked`);
         return EXIT.no;
       }
     }).catch((error: unknown) => doneIfInterrupted(error, world));

@@ -61,13 +61,13 @@ async function ask<K extends RemoteAnswer["kind"]>(
     }
   } catch (error) {
     if (RpcError.is(error) && error.code === GrpcStatus.UNIMPLEMENTED)
-      throw new ExitError(EXIT.refused, "only servers of d-engine have limits for users and prefixes", { cause: error });
+      throw new ExitError(EXIT.refused, "user and prefix limits require a d-engine server", { cause: error });
     if (!signal.aborted || world.signal.aborted) throw error;
   }
   const isWrite = kind === "written";
   throw new ExitError(
     isWrite ? EXIT.mayHaveApplied : EXIT.unavailable,
-    `the server has not answered${isWrite ? " (it may have been done)" : ""}`,
+    `no response from the server${isWrite ? " (the change may have been applied)" : ""}`,
   );
 }
 
@@ -83,7 +83,7 @@ async function setLimits(remote: Remote, world: World, of: LimitsOf, limits: Usa
   const write = { commands: batch.finish().subarray(BATCH_PREFIX_BYTES) };
   const reader = new ResultReader((await ask({ remote, world }, { write }, "written")).results);
   if (!reader.next() || reader.refusal === undefined) return;
-  if (reader.refusal.code === "userNotFound") throw new ExitError(EXIT.no, `there is no ${describe(of)}`);
+  if (reader.refusal.code === "userNotFound") throw new ExitError(EXIT.no, `${describe(of)} not found`);
   throw refusalError(reader.refusal);
 }
 
@@ -106,7 +106,7 @@ export function limitRows(statuses: readonly LimitStatus[]): string[][] {
       bytesMax !== undefined && `${used.bytes === undefined ? "?" : size(used.bytes)} of ${size(bytesMax)}`,
       keysMax !== undefined && `${used.keys ?? "?"} of ${keysMax} keys`,
       watchesMax !== undefined && `${used.watches} of ${watchesMax} watches`,
-      rate !== undefined && `${rate} operations per second (${used.operations} done, ${used.refusedOperations} refused)`,
+      rate !== undefined && `${rate} operations per second (${used.operations} admitted, ${used.refusedOperations} rejected)`,
       leasesMax !== undefined && `${used.leases ?? "?"} of ${leasesMax} leases`,
       sessionsMax !== undefined && `${used.sessions ?? "?"} of ${sessionsMax} sessions`,
       scansMax !== undefined && `${scansMax} scans`,
@@ -128,17 +128,19 @@ const limitSet = accountsCommand(
     summary: "Replace all limits on a user or prefix. KIND is user or prefix.",
     words: SUBJECT_WORDS,
     options: LIMIT_OPTIONS,
-    notes: ["What you leave out has its default, or no limit. A user counts all keys that it may write."],
+    notes: [
+      "An omitted limit reverts to its default, or to unlimited. A user's usage includes all keys that the user may write.",
+    ],
   },
   async (remote, line, world) => {
     const of = subjectOf(line);
     const choices = "user" in of ? "--watches, --operations, --leases, --sessions or --scans" : "--watches or --operations";
-    if (!LIMIT_OPTIONS.some(({ name }) => line.has(name))) throw usageError(`give --bytes, --keys, ${choices}`);
+    if (!LIMIT_OPTIONS.some(({ name }) => line.has(name))) throw usageError(`specify --bytes, --keys, ${choices}`);
     const ofUsers = ["leases", "sessions", "scans"].find((name) => line.has(name));
-    if (ofUsers !== undefined && !("user" in of)) throw usageError(`--${ofUsers} is a limit of a user, not of a prefix`);
+    if (ofUsers !== undefined && !("user" in of)) throw usageError(`--${ofUsers} applies only to users, not to prefixes`);
     const limits: UsageLimits = Object.fromEntries(LIMIT_NAMES.map((name, at) => [name, line.number(LIMIT_OPTIONS[at]!.name)]));
     await setLimits(remote, world, of, limits);
-    return { json: { of, limits }, text: `the limits of ${describe(of)} are set` };
+    return { json: { of, limits }, text: `limits set for ${describe(of)}` };
   },
 );
 
@@ -147,7 +149,7 @@ const limitDelete = accountsCommand(
   async (remote, line, world) => {
     const of = subjectOf(line);
     await setLimits(remote, world, of, {});
-    return { json: { of }, text: `${describe(of)} has no limits` };
+    return { json: { of }, text: `limits removed for ${describe(of)}` };
   },
 );
 

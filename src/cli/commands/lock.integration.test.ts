@@ -50,7 +50,7 @@ test(
     const third = new Program(context, ["lock", "--endpoints", address, "n"]);
     while (!(await at(address, "locks", "-o", "json")).stdout.includes('"waiting":2'));
     third.child.kill("SIGINT");
-    assert.equal(await third.ended, EXIT.no, "the process has given up waiting");
+    assert.equal(await third.ended, EXIT.no, "the process stopped waiting");
     first.child.kill("SIGTERM");
     assert.equal(await first.ended, EXIT.done);
     await second.said(/"token":\d+/);
@@ -96,7 +96,7 @@ test(
     assert.match(stubborn.stdout, /^held\ntold\n/);
     assert.match(stubborn.stderr, /n was lost: its lease could not be renewed in time/);
     const pid = Number(readFileSync(file, "utf8"));
-    assert.throws(() => process.kill(pid, 0), { code: "ESRCH" }, "the command has ended");
+    assert.throws(() => process.kill(pid, 0), { code: "ESRCH" }, "the command has exited");
   },
 );
 

@@ -24,7 +24,7 @@ export const lock: ProgramCommand = {
   },
   run: async (line, world) => {
     const name = line.word("name");
-    if (name === "") throw usageError("NAME is empty");
+    if (name === "") throw usageError("NAME must not be empty");
     return withHolding(line, world, { name, value: "" }, async (holding) => {
       if (line.rest.length > 0) return (await runHeld(line.rest, holding, world)) as ExitCode;
       const { key, token } = holding.lock;

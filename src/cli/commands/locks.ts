@@ -26,7 +26,7 @@ export const locks: ProgramCommand = {
     await withClient(line, world, async ({ client, signal }) => {
       for await (const kv of client.scan(prefixOf(line), { signal })) {
         if (left-- <= 0) {
-          world.say(`only the first ${LOCK_KEYS_MAX} keys were looked at; give a PREFIX to see others`);
+          world.say(`scanned only the first ${LOCK_KEYS_MAX} keys; specify a PREFIX to see others`);
           break;
         }
         const [, name] = /^(.*)\/[^/]+$/s.exec(decodeText(kv.keyBytes) ?? "") ?? [];
@@ -50,7 +50,7 @@ export const locks: ProgramCommand = {
     else if (found.length > 0)
       await world.print(
         table([
-          ["name", "held by lease", "token", "waiting", "value"],
+          ["name", "holder lease", "token", "waiting", "value"],
           ...found.map(({ name, lease, token, waiting, value }) => [name, lease, String(token), String(waiting), value]),
         ]),
       );

@@ -27,12 +27,12 @@ export async function memberId(remote: Remote, word: string): Promise<string> {
   const matches = members.filter(({ ID, name }) => ID === id || (name === word && name !== ""));
   if (matches.length > 1)
     throw usageError(
-      `${JSON.stringify(word)} matches several members; give one of these ids: ${matches.map(({ ID }) => ID).join(", ")}`,
+      `${JSON.stringify(word)} matches several members; specify one of these IDs: ${matches.map(({ ID }) => ID).join(", ")}`,
     );
   const found = matches[0]?.ID ?? id;
   if (found !== undefined) return found;
   const names = members.flatMap(({ name }) => name || []).toSorted();
-  throw usageError(`${JSON.stringify(word)} is neither a member's id nor its name; the members are ${names.join(", ")}`);
+  throw usageError(`no member has the ID or name ${JSON.stringify(word)}; the members are ${names.join(", ")}`);
 }
 
 /** `unreachable` is undefined if it is unknown. */
@@ -60,7 +60,7 @@ async function showMembers(
     peerURLs.join(","),
     clientURLs.join(","),
   ]);
-  return world.print(table([["id", "name", "role", "members reach it at", "clients reach it at"], ...rows]));
+  return world.print(table([["id", "name", "role", "peer urls", "client urls"], ...rows]));
 }
 
 /** Lists the members, and marks those that the server cannot reach. That matters most after quorum loss, so it works then too. */
@@ -71,7 +71,7 @@ async function listMembers(remote: Remote, line: CommandLine, world: World): Pro
   });
   const hasLeader = status?.leader !== NO_ID;
   const { members } = await remote.call("etcdserverpb.Cluster", "MemberList", { linearizable: hasLeader });
-  if (!hasLeader) world.say("this server has no leader, so its list of members may be out of date");
+  if (!hasLeader) world.say("this server has no leader; the member list may be stale");
   // etcd reports neither feature levels nor unreachable members.
   await showMembers(members, line, world, status?.featureLevels === undefined ? undefined : status.unreachableMembers);
 }
@@ -158,7 +158,7 @@ export const memberCommands: readonly ProgramCommand[] = [
   {
     spec: {
       name: "member list",
-      summary: "Shows the members, and marks those that the server cannot reach.",
+      summary: "List the members, marking those that the server cannot reach.",
       words: [],
       options: [
         { name: "watch", kind: "flag", help: "Print the list again after each change, until interrupted" },

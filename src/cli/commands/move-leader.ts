@@ -28,7 +28,7 @@ export const moveLeader: ProgramCommand = {
       (remote) => remote.call("etcdserverpb.Maintenance", "MoveLeader", { targetID: target }),
       endpoints,
     );
-    await printAnswer(line, world, { leader: target }, `${target} leads\n`);
+    await printAnswer(line, world, { leader: target }, `leadership transferred to ${target}\n`);
     return EXIT.done;
   },
 };

@@ -23,7 +23,7 @@ export const put: ProgramCommand = {
     const key = encodeText(line.word("key"));
     const word = line.optionalWord("value");
     const ignoresValue = line.flag("ignore-value");
-    if (ignoresValue && word !== undefined) throw usageError("--ignore-value takes no VALUE");
+    if (ignoresValue && word !== undefined) throw usageError("VALUE cannot be used with --ignore-value");
     const value = ignoresValue
       ? new Uint8Array(0)
       : word === undefined || word === "-"
@@ -55,6 +55,6 @@ export const put: ProgramCommand = {
 /** Accepts 1 to 16 hex digits, as etcdctl prints them. */
 export function leaseId(text: string): string {
   if (!/^[0-9a-f]{1,16}$/.test(text))
-    throw usageError(`a lease's ID must be 1 to 16 lower-case hex digits, not ${JSON.stringify(text)}`);
+    throw usageError(`lease ID must be 1 to 16 lowercase hex digits, not ${JSON.stringify(text)}`);
   return text.padStart(16, "0");
 }

@@ -44,7 +44,7 @@ export const recover: ProgramCommand = {
     const { compareSurvivors, inspectSurvivor, recoverIf } = await import("../../client/opening/recover.ts");
     if (line.flag("inspect")) {
       const directories = [...(from === undefined ? [] : [from]), ...line.rest];
-      if (directories.length === 0) throw usageError("DIRECTORY is missing");
+      if (directories.length === 0) throw usageError("missing argument DIRECTORY");
       const survivors: SurvivorReport[] = [];
       // Sequentially, because each inspection needs as much memory as a member.
       for (const directory of directories) survivors.push(await inspectSurvivor(directory, signal));
@@ -52,30 +52,30 @@ export const recover: ProgramCommand = {
       await printAnswer(line, world, asJson(survivors, compared), asText(survivors, compared));
       return EXIT.done;
     }
-    if (from === undefined) throw usageError("--from-survivor is missing, or --inspect");
-    if (line.rest.length > 0) throw usageError(`${JSON.stringify(line.rest[0])} is one word too many`);
+    if (from === undefined) throw usageError("either --from-survivor or --inspect is required");
+    if (line.rest.length > 0) throw usageError(`unexpected argument ${JSON.stringify(line.rest[0])}`);
     const asks = !line.flag("yes");
     if (asks && !world.isTerminal.stdin)
-      throw usageError("there is no terminal to ask at: say --yes if the majority is lost for good");
+      throw usageError("cannot prompt for confirmation without a terminal: pass --yes if quorum is permanently lost");
     const dataDir = line.text("data-dir");
     const recovered = await recoverIf({ from, signal, dataDir }, async (survivor) => {
       world.say(asText([survivor], compareSurvivors([survivor])).trimEnd());
       return !asks || isConfirmed(world);
     });
     if (recovered === undefined) {
-      world.say("nothing was changed");
+      world.say("aborted: nothing was changed");
       return EXIT.no;
     }
     const { clusterId, revision, keys, kept } = recovered;
-    const made = `a new cluster ${clusterId} of one member, with ${keys} keys at revision ${revision}, in ${dataDir ?? from}`;
-    await printAnswer(line, world, recovered, `${made}\nthe old member is kept in ${kept}\n`);
+    const made = `created single-member cluster ${clusterId} with ${keys} keys at revision ${revision} in ${dataDir ?? from}`;
+    await printAnswer(line, world, recovered, `${made}\nthe old member's data is preserved in ${kept}\n`);
     return EXIT.done;
   },
 };
 
 /** Only "yes" confirms. End of input or a signal counts as no. */
 async function isConfirmed({ stdin, signal, say }: World): Promise<boolean> {
-  say("Make a new cluster from it? Its old members can never come back to the new one. Type yes:");
+  say("Create a new cluster from this data? Members of the old cluster can never rejoin it. Type yes to confirm:");
   const lines = createInterface({ input: stdin, signal });
   for await (const line of lines) return line.trim().toLowerCase() === "yes";
   return false;
@@ -104,15 +104,13 @@ function asText(survivors: readonly SurvivorReport[], { best, missing, isMajorit
     ...rows,
   ]);
   const doubts = survivors.flatMap(({ directory, doubt }) =>
-    doubt === undefined ? [] : [`${directory} is a bad choice: ${doubt}.\n`],
+    doubt === undefined ? [] : [`${directory} is not recommended: ${doubt}.\n`],
   );
-  const judged = `${doubts.join("")}${survivors.length === 1 ? "" : `${best.directory} is the best.\n`}`;
+  const judged = `${doubts.join("")}${survivors.length === 1 ? "" : `${best.directory} is the best to recover from.\n`}`;
   if (isMajority)
-    return `${shown}${judged}This is a majority of the voters: start them, and their cluster goes on. There is nothing to recover.\n`;
+    return `${shown}${judged}These members form a quorum: start them and the cluster resumes. No recovery is needed.\n`;
   const names = missing.map(({ name }) => name).join(", ");
-  return `${shown}${judged}These voters are not here: ${names}. What only they had after entry ${best.last.index} is lost.
-All entries up to there are kept. The last ones may include writes that no caller got an answer to.
-`;
+  return `${shown}${judged}Missing voters: ${names}. Entries after ${best.last.index} that only they had are lost.\nAll entries up to that index are preserved. The last ones may include writes that were never acknowledged.\n`;
 }
 
 function asJson(survivors: readonly SurvivorReport[], { best, missing, isMajority }: SurvivorsCompared): unknown {

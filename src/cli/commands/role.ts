@@ -20,12 +20,12 @@ const RANGE_WORDS: readonly WordSpec[] = [
 function remedyOf(command: string, message: string): string | undefined {
   if (message.endsWith("invalid auth management"))
     return command === "role grant-permission"
-      ? "END must come after KEY"
-      : "while auth is on, the user root and its role root must stay";
+      ? "END must be greater than KEY"
+      : "user root and its role root cannot be removed while authentication is enabled";
   if (message.endsWith("permission is not granted to the role"))
-    return "name the keys as role get shows them; a prefix needs --prefix";
-  if (message.endsWith("role name not found")) return "role list shows the roles, and role add makes one";
-  if (message.endsWith("user name not found")) return "user list shows the users, and user add makes one";
+    return "specify the keys as shown by role get; use --prefix for a prefix";
+  if (message.endsWith("role name not found")) return "list roles with role list, or create one with role add";
+  if (message.endsWith("user name not found")) return "list users with user list, or create one with user add";
   return undefined;
 }
 
@@ -49,7 +49,7 @@ export const accountsCommand = (
 
 /** Returns the user or role name argument. Throws ExitError (usage) if it is empty. */
 export function nameOf(line: CommandLine, word: string): string {
-  if (line.word(word) === "") throw usageError(`${word.toUpperCase()} is empty`);
+  if (line.word(word) === "") throw usageError(`${word.toUpperCase()} must not be empty`);
   return line.word(word);
 }
 
@@ -58,7 +58,7 @@ export async function orNo<T>(answer: Promise<T>, what: string): Promise<T> {
   try {
     return await answer;
   } catch (error) {
-    throw RpcError.is(error) && error.message.endsWith("name not found") ? new ExitError(EXIT.no, `there is no ${what}`) : error;
+    throw RpcError.is(error) && error.message.endsWith("name not found") ? new ExitError(EXIT.no, `${what} not found`) : error;
   }
 }
 
@@ -66,12 +66,12 @@ export const lines = (texts: readonly string[]): string => texts.map((text) => `
 
 /** Describes a permission's key range. The JSON has the shape of the engine's `Target`. */
 function describeKeys({ key, range_end: end }: KeyRangeFields): { readonly json: unknown; readonly text: string } {
-  if (end.length === 0) return { json: jsonBytes(key), text: `the key ${shown(key)}` };
+  if (end.length === 0) return { json: jsonBytes(key), text: `key ${shown(key)}` };
   const isOpen = equalBytes(end, ZERO);
   if (isOpen && (key.length === 0 || equalBytes(key, ZERO))) return { json: { all: true }, text: "all keys" };
-  if (isOpen) return { json: { start: jsonBytes(key) }, text: `the keys from ${shown(key)} on` };
-  if (equalBytes(end, prefixRangeEnd(key))) return { json: { prefix: jsonBytes(key) }, text: `the prefix ${shown(key)}` };
-  return { json: { start: jsonBytes(key), end: jsonBytes(end) }, text: `the keys from ${shown(key)} to before ${shown(end)}` };
+  if (isOpen) return { json: { start: jsonBytes(key) }, text: `keys from ${shown(key)}` };
+  if (equalBytes(end, prefixRangeEnd(key))) return { json: { prefix: jsonBytes(key) }, text: `prefix ${shown(key)}` };
+  return { json: { start: jsonBytes(key), end: jsonBytes(end) }, text: `range [${shown(key)}, ${shown(end)})` };
 }
 
 /** Fetches a role, as JSON and as one line per permission. */
@@ -96,7 +96,7 @@ const roleAdd = accountsCommand(
   async (remote, line) => {
     const role = nameOf(line, "role");
     await remote.call("etcdserverpb.Auth", "RoleAdd", { name: role });
-    return { json: { role }, text: `role ${role} is added` };
+    return { json: { role }, text: `role ${role} created` };
   },
 );
 
@@ -109,7 +109,7 @@ const roleDelete = accountsCommand(
   async (remote, line) => {
     const role = nameOf(line, "role");
     await orNo(remote.call("etcdserverpb.Auth", "RoleDelete", { role }), `role ${role}`);
-    return { json: { role }, text: `role ${role} is deleted` };
+    return { json: { role }, text: `role ${role} deleted` };
   },
 );
 
@@ -155,7 +155,7 @@ const roleGrantPermission = accountsCommand(
     const perm = { permType: ACCESSES.indexOf(access), ...range };
     await remote.call("etcdserverpb.Auth", "RoleGrantPermission", { name: role, perm });
     const { json: target, text } = describeKeys(range);
-    return { json: { role, access, target }, text: `role ${role} may ${access.replace("readwrite", "read and write")} ${text}` };
+    return { json: { role, access, target }, text: `granted ${access} on ${text} to role ${role}` };
   },
 );
 
@@ -171,7 +171,7 @@ const roleRevokePermission = accountsCommand(
     const range = keyRangeOf(line);
     await remote.call("etcdserverpb.Auth", "RoleRevokePermission", { role, ...range });
     const { json: target, text } = describeKeys(range);
-    return { json: { role, target }, text: `role ${role} no longer has its permission for ${text}` };
+    return { json: { role, target }, text: `revoked permission on ${text} from role ${role}` };
   },
 );
 

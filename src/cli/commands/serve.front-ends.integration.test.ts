@@ -62,5 +62,5 @@ test(
 );
 
 function hasCurl(): string | false {
-  return spawnSync("curl", ["--version"]).error === undefined ? false : "there is no curl on this machine";
+  return spawnSync("curl", ["--version"]).error === undefined ? false : "curl is not installed";
 }

@@ -110,7 +110,7 @@ test("initial-cluster is ignored if the directory already holds this member's da
   ];
   for (const list of lists) {
     const again = serve([...peer(two), "--initial-cluster", list]);
-    assert.equal((await again.said(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the member is still in the same cluster");
+    assert.equal((await again.said(/"cluster":"([0-9a-f]{16})/))[1], cluster, "the cluster ID is unchanged");
     await again.said(/ready to serve client requests/);
     assert.match(again.stderr, /and changes nothing: this member was founded with /);
     await stop(again);
@@ -191,7 +191,7 @@ test("a second signal terminates the server immediately", { timeout: 60_000 }, a
   await program.said(/closing/);
   program.child.kill("SIGTERM");
   assert.equal(await program.ended, 143);
-  assert.doesNotMatch(program.stderr, /ready to serve client requests/, "the server is not ready without a majority");
+  assert.doesNotMatch(program.stderr, /ready to serve client requests/, "the server is not ready without a quorum");
   assert.equal((await writing).code, EXIT.mayHaveApplied);
 });
 
@@ -394,13 +394,13 @@ test(
     assert.equal(
       (await at(address, "get", "a", "--cacert", cert)).code,
       EXIT.unavailable,
-      "a client without a certificate is refused",
+      "a client without a certificate is rejected",
     );
-    assert.equal((await at(address, "get", "a", "--timeout", "2s")).code, EXIT.unavailable, "a client without TLS is refused");
+    assert.equal((await at(address, "get", "a", "--timeout", "2s")).code, EXIT.unavailable, "a client without TLS is rejected");
     assert.equal(
       (await at(`https://${address}`, "get", "a", ...mine)).code,
       EXIT.unavailable,
-      "the client does not trust an unknown authority",
+      "the client does not trust an unknown CA",
     );
     const tries = /try, in another terminal:\n {2}\S+ \S+ put (--endpoints https:\/\/\S+ --cacert \S+)/.exec(program.stderr);
     assert.ok(tries !== null, program.stderr);
@@ -456,7 +456,7 @@ receiver.recv(4096)
 `;
 const NO_SYSTEMD = ["systemd-notify", "python3"].every((program) => spawnSync(program, ["--version"]).status === 0)
   ? false
-  : "there is no systemd-notify or no python3 on this machine";
+  : "systemd-notify or python3 is not installed";
 
 test("the server notifies systemd only once it is ready", { timeout: 60_000, skip: NO_SYSTEMD }, async (context) => {
   const socket = path.join(temporaryDirectory(context), "notify");
@@ -471,7 +471,7 @@ test("the server notifies systemd only once it is ready", { timeout: 60_000, ski
   await program.said(/systemd was told that this server is ready/);
 });
 
-const NO_OPENSSL = spawnSync("openssl", ["version"]).error === undefined ? false : "there is no openssl on this machine";
+const NO_OPENSSL = spawnSync("openssl", ["version"]).error === undefined ? false : "openssl is not installed";
 
 test(
   "SIGHUP reloads certificates, keeping the old ones if the new ones are invalid",
@@ -656,7 +656,7 @@ test(
     await third.said(isReady);
     const after = await list();
     assert.equal(after.filter((line) => / voter /.test(line)).length, 3, after.join("\n"));
-    assert.equal(after.filter((line) => before.includes(line)).length, 2, "n2 is another member now");
+    assert.equal(after.filter((line) => before.includes(line)).length, 2, "n2 has a new member ID");
     await end(third, "SIGTERM");
     assert.equal((await list()).length, 2);
     // It restarts from the directory of a member that has left, which does not require --join.

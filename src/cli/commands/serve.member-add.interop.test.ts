@@ -11,7 +11,7 @@ import { etcdctl } from "../../server/test/etcdctl.ts";
 import { isInstalled } from "../../server/test/wire.ts";
 import { Program, temporaryDirectory } from "../test/processes.ts";
 
-const SKIP = isInstalled("etcdctl") ? false : "there is no etcdctl on this machine";
+const SKIP = isInstalled("etcdctl") ? false : "etcdctl is not installed";
 
 test("new members start with the variables that etcdctl member add prints", { skip: SKIP, timeout: 60_000 }, async (context) => {
   const directory = temporaryDirectory(context);

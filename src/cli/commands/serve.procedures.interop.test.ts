@@ -10,7 +10,7 @@ import { isInstalled } from "../../server/test/wire.ts";
 import { makeCertificate, makeKey } from "../certificates/x509.ts";
 import { Program, temporaryDirectory } from "../test/processes.ts";
 
-const OPTIONS = { skip: !isInstalled("etcdctl") && "there is no etcdctl on this machine", timeout: 300_000 };
+const OPTIONS = { skip: !isInstalled("etcdctl") && "etcdctl is not installed", timeout: 300_000 };
 const READY = /ready to serve client requests/;
 const ALL = [0, 1, 2];
 

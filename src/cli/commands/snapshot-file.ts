@@ -15,7 +15,7 @@ async function withFile<T>(file: string, use: (from: ReadStream) => Promise<T>):
   } catch (error) {
     const { syscall, code } = error as NodeJS.ErrnoException;
     if (syscall === undefined) throw error;
-    throw new ExitError(EXIT.usage, `${file} cannot be read: ${code ?? String(error)}`, { cause: error });
+    throw new ExitError(EXIT.usage, `failed to read ${file}: ${code ?? String(error)}`, { cause: error });
   } finally {
     from.destroy();
   }
@@ -83,7 +83,7 @@ export const snapshotRestore: ProgramCommand = {
   },
   run: async (line, world) => {
     const dataDir = line.text("data-dir");
-    if (dataDir === undefined) throw usageError("--data-dir is missing");
+    if (dataDir === undefined) throw usageError("--data-dir is required");
     const name = line.text("name") ?? "default";
     const bootstrap = bootstrapOf(line.text("initial-cluster"), name);
     const { Engine } = await import("../../index.ts");
@@ -101,7 +101,7 @@ export const snapshotRestore: ProgramCommand = {
       line,
       world,
       { dataDir, ...restored },
-      `${restored.keys} keys at revision ${restored.revision} restored in ${dataDir}\n`,
+      `restored ${restored.keys} keys at revision ${restored.revision} to ${dataDir}\n`,
     );
     return EXIT.done;
   },

@@ -26,7 +26,7 @@ export const snapshotSave: ProgramCommand = {
       descriptor = openSync(partial, "w", 0o600);
     } catch (error) {
       await remote.close();
-      throw new ExitError(EXIT.usage, `${partial} cannot be written: ${(error as NodeJS.ErrnoException).code ?? String(error)}`, {
+      throw new ExitError(EXIT.usage, `failed to write ${partial}: ${(error as NodeJS.ErrnoException).code ?? String(error)}`, {
         cause: error,
       });
     }
@@ -54,7 +54,7 @@ export const snapshotSave: ProgramCommand = {
       closeSync(descriptor);
       await remote.close();
     }
-    await printAnswer(line, world, { file, bytes }, `${size(bytes)} saved at ${file}\n`);
+    await printAnswer(line, world, { file, bytes }, `saved ${size(bytes)} to ${file}\n`);
     return EXIT.done;
   },
 };

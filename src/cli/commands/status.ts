@@ -16,7 +16,7 @@ function levelRows(levels: ProtoMessage<"etcdserverpb.FeatureLevels"> | undefine
   const older = levels.heldBackBy.join(", ");
   return [
     level,
-    ["upgrade", older === "" ? "can be finished: d-engine upgrade finish" : `an older version still runs on ${older}`],
+    ["upgrade", older === "" ? "ready to finish: run d-engine upgrade finish" : `blocked by an older version on ${older}`],
   ];
 }
 
@@ -72,7 +72,7 @@ export const status: ProgramCommand = {
                 .join(", "),
             ],
             ["revision", unknown ?? String(revision)],
-            ["keys", String(count ?? unknown ?? "this user may not count them")],
+            ["keys", String(count ?? unknown ?? "unknown (permission denied)")],
             ["data", unknown ?? `${size(answer.dbSizeInUse)}${quota}`],
             ["on disk", size(answer.diskBytes || answer.dbSize)],
             ["alarms", answer.errors.length === 0 ? "none" : answer.errors.join(", ")],

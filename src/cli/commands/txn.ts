@@ -27,7 +27,7 @@ export const txn: ProgramCommand = {
   },
   run: async (line, world) => {
     const text = decodeText(await readStdin(world));
-    if (text === undefined) throw usageError("standard input is not UTF-8; other bytes are written \\xHH in quotes");
+    if (text === undefined) throw usageError("standard input is not valid UTF-8; write other bytes as \\xHH in double quotes");
     const request = parseTxn(text);
     return withRemote(line, world, async (remote) => {
       const answer = await remote.call("etcdserverpb.KV", "Txn", request);
@@ -45,7 +45,7 @@ export const txn: ProgramCommand = {
 /** Throws ExitError (usage) with the line number. */
 export function parseTxn(text: string): MessageInit<"etcdserverpb.TxnRequest"> {
   const lines = text.split(/\r?\n/);
-  if (lines.length > LINES_MAX) throw usageError(`a transaction has at most ${LINES_MAX} lines`);
+  if (lines.length > LINES_MAX) throw usageError(`transaction exceeds ${LINES_MAX} lines`);
   const groups: { readonly number: number; readonly text: string }[][] = [[]];
   for (const [i, each] of lines.entries()) {
     const trimmed = each.trim();
@@ -79,17 +79,17 @@ function parseCompare({ number, text }: Line): MessageInit<"etcdserverpb.Compare
   const [, name = "", key = "", operator = "", value = ""] = found ?? [];
   const target = TARGETS[name];
   if (found === null || target === undefined)
-    throw usageError(`line ${number}: ${JSON.stringify(text)} is not a comparison such as value("a") = "1"`);
-  const keyWord = oneWord({ number, text: key }, "the key");
-  const valueWord = oneWord({ number, text: value }, "what it is compared with");
-  if (keyWord.bytes.length === 0) throw usageError(`line ${number}: the key is missing`);
+    throw usageError(`line ${number}: invalid comparison ${JSON.stringify(text)}; expected a form such as value("a") = "1"`);
+  const keyWord = oneWord({ number, text: key }, "key");
+  const valueWord = oneWord({ number, text: value }, "operand");
+  if (keyWord.bytes.length === 0) throw usageError(`line ${number}: missing key`);
   const base = { key: keyWord.bytes, target, result: RESULTS[operator] ?? 0 };
   if (target === 3) return { ...base, value: valueWord.bytes };
   const valueText = decodeText(valueWord.bytes) ?? "";
   if (target === 4) return { ...base, lease: leaseId(valueText) };
   const count = /^\d+$/.test(valueText) ? Number(valueText) : Number.NaN;
   if (!Number.isSafeInteger(count))
-    throw usageError(`line ${number}: ${name}() is compared with a whole number, not ${JSON.stringify(valueText)}`);
+    throw usageError(`line ${number}: ${name}() must be compared with an integer, not ${JSON.stringify(valueText)}`);
   return target === 0
     ? { ...base, version: count }
     : target === 1
@@ -101,17 +101,18 @@ function parseOperation(line: Line): MessageInit<"etcdserverpb.RequestOp"> {
   const [first, ...all] = words(line);
   const verb = first === undefined ? "" : (decodeText(first.bytes) ?? "");
   if (verb !== "put" && verb !== "get" && verb !== "del")
-    throw usageError(`line ${line.number}: ${JSON.stringify(verb)} is not put, get or del`);
+    throw usageError(`line ${line.number}: unknown operation ${JSON.stringify(verb)}; expected put, get or del`);
   const options = all.filter(({ bytes, isQuoted }) => !isQuoted && decodeText(bytes)?.startsWith("--") === true);
   const unknown = options.map(({ bytes }) => decodeText(bytes) ?? "").find((option) => option !== "--prefix" || verb === "put");
-  if (unknown !== undefined) throw usageError(`line ${line.number}: ${verb} has no option ${unknown}; quotes make it a word`);
+  if (unknown !== undefined)
+    throw usageError(`line ${line.number}: unknown option ${unknown} for ${verb}; quote it to use it as an argument`);
   const isPrefix = options.length > 0;
   const rest = all.filter((word) => !options.includes(word)).map(({ bytes }) => bytes);
   const [key, second] = rest;
-  if (key === undefined || key.length === 0) throw usageError(`line ${line.number}: the key is missing`);
-  if (rest.length > (isPrefix ? 1 : 2)) throw usageError(`line ${line.number}: there is a word too many`);
+  if (key === undefined || key.length === 0) throw usageError(`line ${line.number}: missing key`);
+  if (rest.length > (isPrefix ? 1 : 2)) throw usageError(`line ${line.number}: too many arguments`);
   if (verb === "put") {
-    if (second === undefined) throw usageError(`line ${line.number}: put needs a key and a value`);
+    if (second === undefined) throw usageError(`line ${line.number}: put requires a key and a value`);
     return { request_put: { key, value: second } };
   }
   const interval = { key, range_end: isPrefix ? prefixRangeEnd(key) : (second ?? new Uint8Array(0)) };
@@ -125,8 +126,8 @@ interface Word {
 
 function oneWord(line: Line, what: string): Word {
   const [word, more] = words(line);
-  if (word === undefined) throw usageError(`line ${line.number}: ${what} is missing`);
-  if (more !== undefined) throw usageError(`line ${line.number}: ${what} is more than one word; put it in quotes`);
+  if (word === undefined) throw usageError(`line ${line.number}: missing ${what}`);
+  if (more !== undefined) throw usageError(`line ${line.number}: ${what} contains whitespace; put it in quotes`);
   return word;
 }
 
@@ -143,7 +144,7 @@ function words({ number, text }: Line): Word[] {
     if (at >= text.length) break;
     const rest = text.slice(at);
     const [all, escaped, literal, plain = ""] = /^(?:"((?:[^"\\]|\\.)*)"|'([^']*)'|([^\s"'][^\s"]*))/.exec(rest) ?? [];
-    if (all === undefined) throw usageError(`line ${number}: a quotation mark is missing at the end`);
+    if (all === undefined) throw usageError(`line ${number}: unterminated quoted string`);
     const bytes = escaped === undefined ? encodeText(literal ?? plain) : unescaped(escaped);
     found.push({ bytes, isQuoted: plain === "" });
     at += all.length;

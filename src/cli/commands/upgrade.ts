@@ -14,7 +14,7 @@ export const upgradeFinish: ProgramCommand = {
     return withRemote(line, world, async (remote) => {
       const answer = await remote.call("d_engine.server.cluster.ClusterManagementService", "FinishUpgrade", {});
       const { feature_level: featureLevel } = answer;
-      await printAnswer(line, world, { featureLevel }, `the cluster has feature level ${featureLevel}\n`);
+      await printAnswer(line, world, { featureLevel }, `cluster is at feature level ${featureLevel}\n`);
       return EXIT.done;
     });
   },

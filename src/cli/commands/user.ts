@@ -19,14 +19,14 @@ const PASSWORD_NOTES = [
 export async function newPassword(name: string, line: CommandLine, world: World): Promise<string> {
   const given = line.text("new-user-password");
   if (given !== undefined) return given;
-  const password = await readPassword(world, `new password of ${name}`);
+  const password = await readPassword(world, `new password for ${name}`);
   const asksTwice = world.isTerminal.stdin && (line.flag("interactive") || !line.has("interactive"));
-  if (asksTwice && password !== (await readPassword(world, "the same again"))) throw usageError("the two passwords differ");
+  if (asksTwice && password !== (await readPassword(world, "confirm password"))) throw usageError("passwords do not match");
   return password;
 }
 
 function checkedPassword(password: string): string {
-  if (password === "") throw usageError("the password is empty; a user without one is added with --no-password");
+  if (password === "") throw usageError("password must not be empty; use --no-password to add a user without one");
   return password;
 }
 
@@ -48,14 +48,14 @@ const userAdd = accountsCommand(
   async (remote, line, world) => {
     const hasNone = line.flag("no-password");
     const isApart = line.has("new-user-password");
-    if (hasNone && isApart) throw usageError("--no-password and --new-user-password exclude each other");
+    if (hasNone && isApart) throw usageError("--no-password and --new-user-password are mutually exclusive");
     // As in etcdctl, a name may have a colon if an option says what its password is.
     const word = nameOf(line, "name");
     const { name, password: inline } = hasNone || isApart ? { name: word, password: undefined } : splitUser(word);
-    if (name === "") throw usageError("NAME is empty");
+    if (name === "") throw usageError("NAME must not be empty");
     const password = hasNone ? "" : checkedPassword(inline ?? (await newPassword(name, line, world)));
     await remote.call("etcdserverpb.Auth", "UserAdd", { name, password, options: { no_password: hasNone } });
-    return { json: { user: name }, text: `user ${name} is added` };
+    return { json: { user: name }, text: `user ${name} created` };
   },
 );
 
@@ -64,7 +64,7 @@ const userDelete = accountsCommand(
   async (remote, line) => {
     const name = nameOf(line, "name");
     await orNo(remote.call("etcdserverpb.Auth", "UserDelete", { name }), `user ${name}`);
-    return { json: { user: name }, text: `user ${name} is deleted` };
+    return { json: { user: name }, text: `user ${name} deleted` };
   },
 );
 
@@ -80,7 +80,7 @@ const userPasswd = accountsCommand(
     const name = nameOf(line, "name");
     const password = checkedPassword(await newPassword(name, line, world));
     await remote.call("etcdserverpb.Auth", "UserChangePassword", { name, password });
-    return { json: { user: name }, text: `user ${name} has a new password` };
+    return { json: { user: name }, text: `password updated for user ${name}` };
   },
 );
 
@@ -122,7 +122,7 @@ const userGrantRole = accountsCommand(
   async (remote, line) => {
     const [user, role] = [nameOf(line, "name"), nameOf(line, "role")];
     await remote.call("etcdserverpb.Auth", "UserGrantRole", { user, role });
-    return { json: { user, role }, text: `user ${user} has the role ${role}` };
+    return { json: { user, role }, text: `granted role ${role} to user ${user}` };
   },
 );
 
@@ -131,7 +131,7 @@ const userRevokeRole = accountsCommand(
   async (remote, line) => {
     const [user, role] = [nameOf(line, "name"), nameOf(line, "role")];
     await remote.call("etcdserverpb.Auth", "UserRevokeRole", { name: user, role });
-    return { json: { user, role }, text: `user ${user} no longer has the role ${role}` };
+    return { json: { user, role }, text: `revoked role ${role} from user ${user}` };
   },
 );
 

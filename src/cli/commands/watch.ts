@@ -129,7 +129,7 @@ async function runFor(event: WatchEvent, revision: number, command: readonly str
       resolve();
     };
     child.once("error", (error) => settle(`${file}: ${error.message}`));
-    child.once("exit", (code, signal) => settle(code === 0 ? undefined : `${file} ended with ${signal ?? `code ${code}`}`));
+    child.once("exit", (code, signal) => settle(code === 0 ? undefined : `${file} exited with ${signal ?? `status ${code}`}`));
     // The command does not have to read its stdin.
     child.stdin.on("error", () => {});
     child.stdin.end(eventLine(event, revision));

@@ -20,8 +20,7 @@ export function auditOf(settings: SettingsReader): AuditOptions | undefined {
   const refusalsPerSecondMax = settings.number("audit-refusals-per-second", { min: 1 });
   if (to !== undefined) return { to, omit, bufferBytesMax, refusalsPerSecondMax };
   // Otherwise an operator could assume that audit logging is on.
-  if ((omit ?? bufferBytesMax ?? refusalsPerSecondMax) !== undefined)
-    throw usageError("a setting of the audit log is given: audit-log is needed too");
+  if ((omit ?? bufferBytesMax ?? refusalsPerSecondMax) !== undefined) throw usageError("audit log settings require audit-log");
   return undefined;
 }
 
@@ -31,7 +30,9 @@ function ruleOf(text: string): AuditRule {
   for (const [word, value] of new URLSearchParams(text.replaceAll("+", "%2B"))) {
     const list = LISTS.get(word);
     if (list === undefined || value === "")
-      throw usageError(`audit-omit: ${JSON.stringify(text)} must have only user=, operation=, prefix= and outcome=, with values`);
+      throw usageError(
+        `audit-omit: invalid rule ${JSON.stringify(text)}: expected only user=, operation=, prefix= and outcome=, each with a value`,
+      );
     (rule[list] ??= []).push(value);
   }
   return rule;

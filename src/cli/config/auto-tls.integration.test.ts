@@ -14,7 +14,7 @@ test("auto-tls generates and reuses a certificate that clients can trust", { tim
   const [cert, key] = ["cert.pem", "key.pem"].map((name) => path.join(data, "fixtures", "client", name)) as [string, string];
   const settings = ["--listen-client-urls", "https://127.0.0.1:0", "--auto-tls"];
   assert.equal((await run(["config", "check", "--data-dir", data, ...settings])).code, EXIT.done);
-  assert.equal(existsSync(data), false, "a check of the settings makes no file");
+  assert.equal(existsSync(data), false, "config check creates no files");
   const existing = await run(["config", "check", "--data-dir", data, ...settings, "--initial-cluster-state", "existing"]);
   assert.equal(existing.code, EXIT.refused);
 
@@ -27,7 +27,7 @@ test("auto-tls generates and reuses a certificate that clients can trust", { tim
     assert.equal(
       (await run(["get", "a", ...at, "--timeout", "2s"])).code,
       EXIT.unavailable,
-      "a client does not trust the certificate unless it is told to",
+      "a client does not trust the certificate by default",
     );
     made ??= readFileSync(cert, "utf8");
     assert.equal(readFileSync(cert, "utf8"), made);

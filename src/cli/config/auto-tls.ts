@@ -20,7 +20,7 @@ const YEARS_MAX = 100;
 export function isOwnWanted(settings: SettingsReader, setting: string, file: string): boolean {
   if (!settings.flag(setting)) return false;
   if (settings.text(file) === undefined) return true;
-  settings.warn(`${setting} changes nothing: ${file} is given`);
+  settings.warn(`${setting} is ignored because ${file} is set`);
   return false;
 }
 

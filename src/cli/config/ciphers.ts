@@ -16,7 +16,7 @@ export function cipherList(names: readonly string[]): string {
     .map((name) => {
       const cipher = opensslName(name);
       if (!known.has(cipher.toLowerCase()))
-        throw usageError(`cipher-suites: ${JSON.stringify(name)} is not a cipher of this Node.js`);
+        throw usageError(`cipher-suites: ${JSON.stringify(name)} is not supported by this version of Node.js`);
       return cipher;
     });
   return [...OF_TLS_1_3, ...chosen].join(":");

@@ -17,7 +17,7 @@ export function clientListeners(settings: SettingsReader): {
 } {
   const listen = ["listen-client-urls", "listen-client-http-urls"].flatMap((setting) => urlsOf(settings, setting));
   const metrics = urlsOf(settings, "listen-metrics-urls");
-  if (listen.length === 0) throw usageError("listen-client-urls: at least one URL is needed");
+  if (listen.length === 0) throw usageError("listen-client-urls: at least one URL is required");
   const advertise = settings.list("advertise-client-urls");
   const advertised = (advertise ?? []).map((url) => parseListenUrl(url, "advertise-client-urls"));
   const tls = tlsOf(settings, [...listen, ...metrics]);
@@ -66,18 +66,18 @@ function tlsOf(settings: SettingsReader, urls: readonly ListenUrl[]): ServerTlsO
     "client-cert-allowed-uri": certUris,
     "client-crl-file": crl,
   }).flatMap(([name, value]) => (value === undefined ? [] : [name]));
-  if (strictest !== undefined && ca === undefined) throw usageError(`${strictest} is given: trusted-ca-file is needed too`);
+  if (strictest !== undefined && ca === undefined) throw usageError(`${strictest} requires trusted-ca-file`);
   checkOneOf("client-cert-allowed-cn", certNames, "client-cert-allowed-hostname", certHosts);
   const secure = urls.find(({ isSecure }) => isSecure);
   if (secure === undefined) {
     // Otherwise an operator could wrongly assume that the listener verifies certificates.
-    if (strictest !== undefined) throw usageError(`${strictest} is given, and no URL of listen-client-urls says https`);
-    if (isOwn) settings.warn("auto-tls changes nothing: no URL of listen-client-urls says https");
-    if (cert !== undefined) settings.warn("cert-file changes nothing: no URL of listen-client-urls says https");
+    if (strictest !== undefined) throw usageError(`${strictest} requires an https URL in listen-client-urls`);
+    if (isOwn) settings.warn("auto-tls is ignored because listen-client-urls has no https URL");
+    if (cert !== undefined) settings.warn("cert-file is ignored because listen-client-urls has no https URL");
     return undefined;
   }
   if (!isOwn && (cert === undefined || key === undefined))
-    throw usageError(`${secure.url} needs cert-file and key-file, or auto-tls`);
+    throw usageError(`${secure.url} requires cert-file and key-file, or auto-tls`);
   const ciphers = settings.list("cipher-suites") ?? [];
   return {
     cert: cert ?? TO_BE_MADE,

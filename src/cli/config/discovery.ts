@@ -40,7 +40,7 @@ export async function withDiscovered(config: Config, founded: Founded | undefine
   const domain = settings.text("discovery-srv");
   if (domain === undefined) return { config, remarks: [] };
   if (settings.text("initial-cluster") !== undefined)
-    throw usageError("initial-cluster and discovery-srv are given: give only one of them");
+    throw usageError("initial-cluster and discovery-srv are mutually exclusive");
   const scheme = settings.list("listen-peer-urls")?.some((url) => url.startsWith("https")) === true ? "https" : "http";
   if (founded !== undefined && founded.phase !== "founding") {
     const { name, bootstrap } = founded;
@@ -55,8 +55,8 @@ export async function withDiscovered(config: Config, founded: Founded | undefine
   const urls = targets.map(({ host, port }) => `${scheme}://${host}:${port}`);
   const own = await ownPlace(settings, targets);
   if (own === undefined) {
-    const reason = `none of ${urls.join(", ")} is where other members reach this one: that is initial-advertise-peer-urls`;
-    throw new ExitError(EXIT.usage, `discovery-srv: ${record} does not name this member: ${reason}`);
+    const reason = `none of ${urls.join(", ")} matches initial-advertise-peer-urls`;
+    throw new ExitError(EXIT.usage, `discovery-srv: this member is not listed in ${record}: ${reason}`);
   }
   const name = names[own]!;
   const asked = config.get("name");
@@ -70,13 +70,13 @@ export async function withDiscovered(config: Config, founded: Founded | undefine
     remarks: [
       {
         level: "info",
-        text: `${record} names ${names.length === 1 ? "one member" : `${names.length} members`}: ${urls.join(", ")}`,
+        text: `discovered ${names.length === 1 ? "1 member" : `${names.length} members`} in ${record}: ${urls.join(", ")}`,
       },
       ...(isRenamed
         ? [
             {
               level: "warn",
-              text: `this member is called ${name}, after its host in the DNS, and not ${String(asked.value)}`,
+              text: `using member name ${name} from DNS instead of the configured name ${String(asked.value)}`,
             } as const,
           ]
         : []),
@@ -97,12 +97,12 @@ async function targetsOf(record: string): Promise<readonly Target[]> {
     const found = await resolveSrv(record);
     const targets = found.map(({ name, port }) => ({ host: name.toLowerCase().replace(/\.$/, ""), port }));
     const wrong = targets.find(({ host, port }) => parseAddress(`${host}:${port}`) === undefined);
-    if (wrong !== undefined) throw new Error(`${JSON.stringify(wrong.host)} is no host`);
+    if (wrong !== undefined) throw new Error(`invalid host ${JSON.stringify(wrong.host)}`);
     const different = [...new Map(targets.map((target) => [`${target.host}:${target.port}`, target])).values()];
     return different.toSorted((one, other) => (one.host < other.host ? -1 : one.host > other.host ? 1 : one.port - other.port));
   } catch (cause) {
     const reason = (cause as NodeJS.ErrnoException).code ?? (cause as Error).message;
-    throw new ExitError(EXIT.unavailable, `discovery-srv: the SRV records of ${record} cannot be read: ${reason}`, { cause });
+    throw new ExitError(EXIT.unavailable, `discovery-srv: failed to resolve SRV records of ${record}: ${reason}`, { cause });
   }
 }
 

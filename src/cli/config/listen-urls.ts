@@ -19,15 +19,16 @@ export interface ListenUrl {
  */
 export function parseListenUrl(url: string, setting: string): ListenUrl {
   const [, scheme, rest = ""] = /^(https?|unixs?):\/\/(.*)$/s.exec(url) ?? [];
-  if (scheme === undefined) throw usageError(`${setting}: ${JSON.stringify(url)} is not a URL such as http://127.0.0.1:2379`);
+  if (scheme === undefined)
+    throw usageError(`${setting}: invalid URL ${JSON.stringify(url)}; expected a form such as http://127.0.0.1:2379`);
   const isSecure = scheme.endsWith("s");
   if (scheme.startsWith("unix")) {
-    if (rest === "") throw usageError(`${setting}: ${JSON.stringify(url)} needs a path`);
+    if (rest === "") throw usageError(`${setting}: ${JSON.stringify(url)} has no socket path`);
     return { url, scheme: scheme as Scheme, place: rest, isSecure };
   }
   const place = rest.replace(/\/$/, "");
   if (parseAddress(place) === undefined)
-    throw usageError(`${setting}: ${JSON.stringify(url)} needs a host and a port, and nothing after them`);
+    throw usageError(`${setting}: ${JSON.stringify(url)} must have a host and a port, and no path`);
   return { url, scheme: scheme as Scheme, place, isSecure };
 }
 
@@ -45,6 +46,6 @@ export function warnOfOpen(settings: SettingsReader, setting: string, urls: read
   const open = urls.filter(isOpen).map(({ url }) => url);
   if (open.length > 0)
     settings.warn(
-      `${setting} is ${open.join(", ")}, without TLS: every machine that reaches it can read and change all data. Use https, or give insecure if this is meant`,
+      `${setting} exposes ${open.join(", ")} without TLS: any machine that can reach it can read and modify all data. Use https, or set insecure if this is intended`,
     );
 }

@@ -56,7 +56,7 @@ test("precedence increases from default to file, ETCD_ variables, D_ENGINE_ vari
   assert.deepEqual(name(given, { ...etcd, D_ENGINE_NAME: "ours" }), { value: "ours", source: "D_ENGINE_NAME" });
   assert.deepEqual(name([...given, "--name", "flag"], { ...etcd, D_ENGINE_NAME: "ours" }), { value: "flag", source: "flag" });
   const { config } = load([...given, "--client-cert-auth=false"], { ETCD_DATA_DIR: "" });
-  assert.equal(config.get("client-cert-auth")?.value, false, "a flag with the value false wins, too");
+  assert.equal(config.get("client-cert-auth")?.value, false, "a flag set to false also takes precedence");
   assert.equal(config.get("data-dir")?.value, "from-file", "an empty variable has no effect");
   assert.equal(config.get("max-txn-ops")?.value, 200);
   assert.equal(load([], { ETCD_CONFIG_FILE: yaml }).config.get("name")?.value, "from-file");
@@ -525,7 +525,7 @@ for (const setting of SETTINGS.filter((each) => !WITH_DNS.has(each.name))) {
   if (without === undefined) {
     test(`${name} takes effect`, () => {
       const effect = EFFECTS[name];
-      assert.ok(effect !== undefined, "the table above must have a line for it");
+      assert.ok(effect !== undefined, "the setting must have an entry in EFFECTS");
       const [args, see, expected] = effect;
       assert.ok(args.some((arg) => arg.split("=", 1)[0] === `--${name}`));
       assert.deepEqual(given(see(node(args))), expected);
@@ -534,7 +534,7 @@ for (const setting of SETTINGS.filter((each) => !WITH_DNS.has(each.name))) {
     test(`${name} is ignored or rejected`, () => {
       const variable = environmentNames(setting)[1] ?? "";
       for (const value of usual)
-        assert.deepEqual(load([], { [variable]: value }).remarks, [], `${value} is what this server does anyway`);
+        assert.deepEqual(load([], { [variable]: value }).remarks, [], `${value} matches this server's behavior`);
       const other = kind === "flag" ? String(!usual.includes("true")) : "5";
       if (isStrict === true) {
         refused([`--${name}=${other}`], /is not possible here/);
@@ -570,20 +570,20 @@ test("every flag of etcd 3.4 to 3.7 is recognized, and takes a value if it does 
 /** Defaults that differ from the latest etcd, with reasons. */
 const OTHER_DEFAULTS: Readonly<Record<string, string>> = {
   "auto-compaction-retention": "history is bounded by default",
-  "grpc-keepalive-interval": "a client that has vanished is noticed sooner",
-  "host-whitelist": "a web page cannot reach the server by a name of its own",
-  cors: "a web page cannot use the server unless it is named",
-  "initial-advertise-peer-urls": "a single member does not listen for others",
-  "initial-cluster": "a single member does not listen for others",
-  "initial-cluster-token": "clusters get random ids, so none is needed",
-  "listen-peer-urls": "a single member does not listen for others",
-  "listen-client-urls": "it is the same address without a name",
-  "advertise-client-urls": "it is the address at which the server listens",
-  "log-format": "it is text on a terminal",
-  "log-outputs": "it is the same value with another name",
-  "max-concurrent-streams": "there is a bound",
-  "tls-max-version": "it is the same value with another name",
-  "watch-progress-notify-interval": "0s means the same with etcd",
+  "grpc-keepalive-interval": "a dead client is detected sooner",
+  "host-whitelist": "prevents DNS rebinding",
+  cors: "cross-origin requests are denied unless the origin is listed",
+  "initial-advertise-peer-urls": "a single member does not listen for peers",
+  "initial-cluster": "a single member does not listen for peers",
+  "initial-cluster-token": "cluster IDs are random, so no token is needed",
+  "listen-peer-urls": "a single member does not listen for peers",
+  "listen-client-urls": "the same address, as an IP literal",
+  "advertise-client-urls": "defaults to the listen address",
+  "log-format": "defaults to text on a terminal",
+  "log-outputs": "the same value under a different name",
+  "max-concurrent-streams": "streams are limited by default",
+  "tls-max-version": "the same value under a different name",
+  "watch-progress-notify-interval": "0s has the same meaning in etcd",
 };
 
 test("all defaults match etcd's, apart from the listed exceptions", () => {

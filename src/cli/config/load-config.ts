@@ -96,7 +96,7 @@ function unknownVariables(environment: Readonly<Record<string, string | undefine
     if (!isOurs || OTHER_NAMES.has(name) || known.includes(name)) return [];
     const near = nearest(name, known);
     return [
-      { level: "warn", text: `the environment's ${name} is not a setting${near === undefined ? "" : `; did you mean ${near}?`}` },
+      { level: "warn", text: `unrecognized environment variable ${name}${near === undefined ? "" : `; did you mean ${near}?`}` },
     ];
   });
 }
@@ -111,7 +111,7 @@ function idleSettings(config: Config): readonly Remark[] {
   }
   return [...names].map(([without, which]) => ({
     level: "info",
-    text: `${which.join(", ")} ${which.length === 1 ? "changes" : "change"} nothing: ${without}`,
+    text: `${which.join(", ")} ${which.length === 1 ? "is" : "are"} ignored: ${without}`,
   }));
 }
 
@@ -124,15 +124,16 @@ function readConfigFile(file: string, config: Map<string, Given>): void {
   const source = path.basename(file);
   let found: unknown;
   try {
-    if (statSync(file).size > FILE_BYTES_MAX) throw usageError(`${file} is larger than 1 MiB: it cannot be a configuration`);
+    if (statSync(file).size > FILE_BYTES_MAX) throw usageError(`configuration file ${file} exceeds ${FILE_BYTES_MAX >> 20} MiB`);
     const text = readFileSync(file, "utf8");
     found = parseFile(file, text);
   } catch (cause) {
     if (cause instanceof ExitError) throw cause;
-    throw usageError(`the configuration file ${file} cannot be read: ${(cause as NodeJS.ErrnoException).code ?? String(cause)}`);
+    throw usageError(`failed to read configuration file ${file}: ${(cause as NodeJS.ErrnoException).code ?? String(cause)}`);
   }
   if (found === null || found === undefined) return;
-  if (typeof found !== "object" || Array.isArray(found)) throw usageError(`${file}: settings are needed, as "name: value"`);
+  if (typeof found !== "object" || Array.isArray(found))
+    throw usageError(`${file}: expected a mapping of settings, as in "name: value"`);
   for (const [name, value] of flattened(found as Record<string, unknown>)) {
     const setting = settingNamed(name);
     if (setting === undefined) {
@@ -163,7 +164,7 @@ function flattened(file: Record<string, unknown>): readonly (readonly [string, u
     const nameOf = Object.hasOwn(SECTIONS, name) ? SECTIONS[name] : undefined;
     if (nameOf === undefined) return [[name, value]];
     if (value === null) return [];
-    if (typeof value !== "object" || Array.isArray(value)) throw usageError(`${name}: settings are needed below it`);
+    if (typeof value !== "object" || Array.isArray(value)) throw usageError(`${name}: expected a mapping of nested settings`);
     return Object.entries(value).map(([inner, its]) => [nameOf(inner), its] as const);
   });
 }
@@ -175,14 +176,14 @@ function fromFile(setting: Setting, value: unknown, where: string): SettingValue
   if (setting.kind === "duration" && typeof value === "number" && value >= 0) return value / NANOSECONDS_IN_MS;
   if (typeof value === "number" || typeof value === "string" || typeof value === "boolean")
     return fromText(setting, String(value), where);
-  throw usageError(`${where}: ${JSON.stringify(value)} makes no sense`);
+  throw usageError(`${where}: invalid value ${JSON.stringify(value)}`);
 }
 
 function fromText(setting: Setting, given: string, where: string): SettingValue {
   const { kind, choices, synonyms = {} } = setting;
   const text = Object.hasOwn(synonyms, given) ? (synonyms[given] ?? "") : given;
   if (setting.isStrict === true && !isUsual(setting, text))
-    throw usageError(`${where}: ${JSON.stringify(text)} is not possible here: ${setting.without ?? ""}`);
+    throw usageError(`${where}: ${JSON.stringify(text)} is not supported: ${setting.without ?? ""}`);
   if (choices?.includes(text) === false)
     throw usageError(`${where} must be one of ${choices.join(", ")}, not ${JSON.stringify(text)}`);
   switch (kind) {
@@ -194,7 +195,7 @@ function fromText(setting: Setting, given: string, where: string): SettingValue 
     case "number": {
       const value = Number(text);
       if (!/^-?\d+$/.test(text) || !Number.isSafeInteger(value))
-        throw usageError(`${where} needs a whole number, not ${JSON.stringify(text)}`);
+        throw usageError(`${where} must be an integer, not ${JSON.stringify(text)}`);
       return value;
     }
     case "milliseconds":

@@ -12,7 +12,7 @@ const JWT_PARTS: readonly string[] = ["sign-method", "priv-key", "pub-key", "ttl
 export function authOptionsOf(settings: SettingsReader): AuthOptions {
   const certificateUser = settings.text("client-cert-user") as AuthOptions["certificateUser"];
   if ((certificateUser ?? "none") !== "none" && settings.text("trusted-ca-file") === undefined)
-    throw usageError("client-cert-user is given: trusted-ca-file is needed too");
+    throw usageError("client-cert-user requires trusted-ca-file");
   return {
     ...tokensOf(settings),
     oidc: oidcOf(settings),
@@ -30,12 +30,12 @@ function tokensOf(settings: SettingsReader): Pick<AuthOptions, "signedTokens" | 
     const seconds = settings.number("auth-token-ttl", { max: TOKEN_TTLS.max / 1_000 }) ?? 0;
     return { tokenTtlMs: seconds === 0 ? undefined : seconds * 1_000 };
   }
-  if (kind !== "jwt") throw usageError("auth-token must begin with simple or jwt");
+  if (kind !== "jwt") throw usageError("auth-token must start with simple or jwt");
   const parts = new Map<string, string>();
   for (const pair of pairs) {
     const [, name = "", value = ""] = /^([^=]*)=(.*)$/.exec(pair) ?? [];
     if (!JWT_PARTS.includes(name) || parts.has(name))
-      throw usageError(`auth-token: after jwt, each of ${JWT_PARTS.join(", ")} may come once, as NAME=VALUE`);
+      throw usageError(`auth-token: jwt options must be NAME=VALUE pairs, with each of ${JWT_PARTS.join(", ")} at most once`);
     if (value !== "") parts.set(name, value);
   }
   const ttl = parts.get("ttl");
@@ -54,7 +54,7 @@ function costOf(settings: SettingsReader): number {
   const { min, max, usual } = BCRYPT_COSTS;
   const cost = settings.number("bcrypt-cost") ?? usual;
   if (cost >= min && cost <= max) return cost;
-  settings.warn(`bcrypt-cost is ${cost}, which is not from ${min} to ${max}: this server uses ${usual}`);
+  settings.warn(`bcrypt-cost ${cost} is outside the range ${min} to ${max}; using ${usual}`);
   return usual;
 }
 
@@ -74,5 +74,5 @@ function oidcOf(settings: SettingsReader): OidcOptions | undefined {
   };
   if (issuer !== undefined && audience !== undefined) return { issuer, audience, ...more };
   if ([issuer, audience, ...Object.values(more)].every((value) => value === undefined)) return undefined;
-  throw usageError("OpenID Connect needs both oidc-issuer and oidc-audience");
+  throw usageError("OpenID Connect requires both oidc-issuer and oidc-audience");
 }

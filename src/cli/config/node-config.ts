@@ -64,7 +64,7 @@ export function nodeConfig(config: Config, isFounded = false): NodeConfig {
       ? undefined
       : joinOf(settings, (isFounded ? replaces : wantsData) ? members : undefined, name);
   if (!isFounded && peer === undefined && members !== undefined && Object.keys(members).length > 1)
-    throw usageError("initial-cluster names other members: listen-peer-urls is needed");
+    throw usageError("listen-peer-urls is required when initial-cluster lists other members");
   const requestBytesMax = settings.number("max-request-bytes", { max: COMMAND_BYTES_MAX }) ?? 0;
   const { serve, metrics, ownCertificate } = clientListeners(settings);
   return {
@@ -137,7 +137,7 @@ function historyOf(settings: SettingsReader): HistoryOptions | "forever" | undef
   if (/^0[a-z]*$/.test(retention)) return "forever";
   if (settings.text("auto-compaction-mode") === "revision") {
     if (!/^\d+$/.test(retention))
-      throw usageError(`auto-compaction-retention needs a count of revisions, not ${JSON.stringify(retention)}`);
+      throw usageError(`auto-compaction-retention must be a number of revisions, not ${JSON.stringify(retention)}`);
     const revisions = Number(retention);
     if (!Number.isSafeInteger(revisions)) throw usageError(`auto-compaction-retention ${retention} is too large`);
     return {

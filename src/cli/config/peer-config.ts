@@ -31,9 +31,7 @@ export function peerOf(
   const [rule] = Object.entries(rules).find(([, value]) => value !== undefined) ?? [];
   const isSecure = urls.some((url) => url.isSecure);
   if (isSecure && !urls.every((url) => url.isSecure))
-    throw usageError(
-      "listen-peer-urls: use https for all of them, or for none. With peer-cert-file, an http URL accepts TLS too",
-    );
+    throw usageError("listen-peer-urls: cannot mix https with other schemes. With peer-cert-file, an http URL also accepts TLS");
   const joinKey = joinKeysOf(settings);
   // As with etcd, a member with a certificate and an http URL can reach members that have switched to https.
   const optional =
@@ -42,20 +40,20 @@ export function peerOf(
   const isOwn = usesTls && isOwnWanted(settings, "peer-auto-tls", "peer-cert-file");
   checkOneOf("join-key-file", joinKey, "peer-cert-file", cert);
   if (isSecure && cert === undefined && !isOwn && joinKey === undefined)
-    throw usageError("listen-peer-urls says https: peer-cert-file, peer-key-file and peer-trusted-ca-file are needed");
+    throw usageError("https in listen-peer-urls requires peer-cert-file, peer-key-file and peer-trusted-ca-file");
   // These settings require more than a valid signature. Fail rather than silently verify less.
   if (rule !== undefined && (!isSecure || cert === undefined))
-    throw usageError(`${SETTING_OF_RULE[rule]} is given: listen-peer-urls with https is needed too, and peer-cert-file`);
+    throw usageError(`${SETTING_OF_RULE[rule]} requires peer-cert-file and https in listen-peer-urls`);
   if (isOwn && ca !== undefined)
     throw usageError(
-      "peer-auto-tls makes a certificate that no authority signs: leave peer-trusted-ca-file out, or give peer-cert-file and peer-key-file",
+      "peer-auto-tls generates a self-signed certificate, which no CA can verify: remove peer-trusted-ca-file, or set peer-cert-file and peer-key-file",
     );
   if (isOwn && isSecure && !settings.flag("insecure"))
     settings.warn(
-      "peer-auto-tls encrypts links, but every machine that reaches listen-peer-urls can rewrite all data. `d-engine certs create` makes certificates that keep others out",
+      "peer-auto-tls encrypts peer connections but does not authenticate peers: any machine that can reach listen-peer-urls can overwrite all data. Use `d-engine certs create` to issue certificates for mutual TLS",
     );
   if (!isSecure && cert !== undefined)
-    settings.warn("peer-cert-file protects nothing yet: the peer port accepts plaintext until listen-peer-urls says https");
+    settings.warn("peer-cert-file is not enforced yet: the peer port accepts plaintext until listen-peer-urls uses https");
   if (joinKey === undefined) warnOfOpen(settings, "listen-peer-urls", urls);
   const isAlone = members === undefined || Object.keys(members).length === 1;
   const migrating = optional ? { optional } : {};
@@ -86,7 +84,7 @@ function joinKeysOf(settings: SettingsReader): readonly string[] | undefined {
       .trim()
       .split(/\s*\n\s*/);
   } catch (error) {
-    throw usageError(`join-key-file cannot be read: ${messageOf(error)}`);
+    throw usageError(`failed to read join-key-file: ${messageOf(error)}`);
   }
 }
 
@@ -106,14 +104,12 @@ function clientOf(settings: SettingsReader, own: string | undefined): NonNullabl
   checkPair("peer-client-cert-file", cert, "peer-client-key-file", key);
   if (cert === undefined || key === undefined) return undefined;
   if (own === undefined)
-    throw usageError(
-      "peer-client-cert-file is given: peer-cert-file is needed too, which this member shows to those that connect to it",
-    );
+    throw usageError("peer-client-cert-file requires peer-cert-file, which this member presents on incoming peer connections");
   const ca = settings.text("peer-trusted-ca-file");
   const isLimited = ["cn", "hostname", "uri"].some((kind) => namesOf(settings, `peer-cert-allowed-${kind}`) !== undefined);
   if (ca !== undefined && ca === settings.text("trusted-ca-file") && !isLimited)
     settings.warn(
-      "peer-client-cert-file lets in everybody who has a certificate for clients from this authority, also your clients. Each of them could rewrite all data. Give peer-cert-allowed-cn, or use another authority for members",
+      "with peer-client-cert-file, any client certificate from this CA is accepted as a peer, so your clients could overwrite all data. Set peer-cert-allowed-cn, or use a separate CA for members",
     );
   return { cert, key };
 }
@@ -142,13 +138,13 @@ export function namesOf(settings: SettingsReader, setting: string): readonly str
 
 /** Throws ExitError (usage) if both settings are given. They are mutually exclusive in etcd too. */
 export function checkOneOf(one: string, its: unknown, other: string, others: unknown): void {
-  if (its !== undefined && others !== undefined) throw usageError(`${one} and ${other} are given: give only one of them`);
+  if (its !== undefined && others !== undefined) throw usageError(`${one} and ${other} are mutually exclusive`);
 }
 
 /** Throws ExitError (usage) if only one file of a pair is given. */
 export function checkPair(one: string, its: string | undefined, other: string, others: string | undefined): void {
   if ((its === undefined) !== (others === undefined))
-    throw usageError(`${its === undefined ? other : one} is given: ${its === undefined ? one : other} is needed too`);
+    throw usageError(`${its === undefined ? other : one} requires ${its === undefined ? one : other}`);
 }
 
 /**
@@ -160,7 +156,8 @@ export function membersOf(list: string | undefined): MemberAddressList | undefin
   const urls = new Map<string, ListenUrl[]>();
   for (const each of list.split(",")) {
     const [, member, url] = /^\s*([^=]+)=(.+?)\s*$/.exec(each) ?? [];
-    if (member === undefined || url === undefined) throw usageError(`initial-cluster: ${JSON.stringify(each)} is not NAME=URL`);
+    if (member === undefined || url === undefined)
+      throw usageError(`initial-cluster: invalid entry ${JSON.stringify(each)}; expected NAME=URL`);
     urls.set(member, [...(urls.get(member) ?? []), parseListenUrl(url, "initial-cluster")]);
   }
   const members = [...urls].map(([name, its]) => [name, addressesOf(its)] as const);
@@ -171,7 +168,7 @@ export function membersOf(list: string | undefined): MemberAddressList | undefin
 export function bootstrapOf(list: string | undefined, name: string): MemberAddressList | undefined {
   const members = membersOf(list);
   if (members !== undefined && !Object.hasOwn(members, name))
-    throw usageError(`initial-cluster does not name this member, ${name}`);
+    throw usageError(`initial-cluster does not include this member, ${name}`);
   return members;
 }
 

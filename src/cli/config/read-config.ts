@@ -68,13 +68,13 @@ function checkDirectory(dataDir: string, { wantsData, engine }: NodeConfig): voi
   if (wantsData && engine.join === undefined && !hasData(dataDir)) {
     throw new ExitError(
       EXIT.refused,
-      `initial-cluster-state is existing, but there is nothing in ${dataDir}, and neither join nor initial-cluster names another member to join`,
+      `initial-cluster-state is existing, but ${dataDir} is empty and neither join nor initial-cluster lists another member to join`,
     );
   }
   if (isEtcds(dataDir)) {
     throw new ExitError(
       EXIT.refused,
-      `${dataDir} holds the data of an etcd, which this server cannot read. It would begin with nothing: give it a directory of its own`,
+      `${dataDir} contains etcd data, which d-engine cannot read, so it would start empty: use a separate data directory`,
     );
   }
 }
@@ -115,7 +115,7 @@ function otherMembers(
   const foundedWith = founded === undefined ? "this member alone" : listOf(founded);
   return {
     level: "warn",
-    text: `initial-cluster is ${listOf(members)}, and changes nothing: this member was founded with ${foundedWith}, and the setting is only for new data directories`,
+    text: `initial-cluster ${listOf(members)} is ignored: it applies only to new data directories, and this member was bootstrapped with ${foundedWith}`,
   };
 }
 

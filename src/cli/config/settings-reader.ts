@@ -34,7 +34,7 @@ export class SettingsReader {
     if (value === undefined) return undefined;
     if (value < min) throw usageError(`${name} must be at least ${min}, not ${value}`);
     if (value <= max) return value;
-    this.warn(`${name} is ${value}, which is more than this server can do: it uses ${max}`);
+    this.warn(`${name} ${value} exceeds the maximum; using ${max}`);
     return max;
   }
 

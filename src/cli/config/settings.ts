@@ -83,7 +83,7 @@ const ACTING: readonly Setting[] = [
     name: "initial-cluster-token",
     kind: "text",
     value: "TOKEN",
-    help: "Distinguishes a new cluster from an old one at the same addresses. Give the same to each member",
+    help: "Token that distinguishes a new cluster from an old one at the same addresses. Must be the same on every member",
   },
   {
     name: "join",
@@ -241,7 +241,7 @@ const ACTING: readonly Setting[] = [
     name: "client-cert-allowed-uri",
     kind: "list",
     value: "URIS",
-    help: "Accepts only clients whose certificate has one of these URIs, such as SPIFFE IDs. PREFIX/* matches all below it",
+    help: "Accept only client certificates with one of these URIs, such as SPIFFE IDs. PREFIX/* matches any URI under PREFIX",
   },
   {
     name: "client-crl-file",
@@ -278,12 +278,27 @@ const ACTING: readonly Setting[] = [
     otherwise: 10,
   },
   { name: "oidc-issuer", kind: "text", value: "URL", help: "Also accept tokens from this OpenID Connect (OIDC) issuer" },
-  { name: "oidc-issuer-aliases", kind: "list", value: "NAMES", help: "Also accepts these values of iss, with the same keys" },
-  { name: "oidc-audience", kind: "list", value: "NAMES", help: "Accepts only the issuer's tokens for one of these audiences" },
-  { name: "oidc-jwks-url", kind: "text", value: "URL", help: "Fetches the issuer's keys from this URL, without discovery" },
-  { name: "oidc-jwks-file", kind: "text", value: "FILE", help: "Reads the issuer's keys from this file" },
-  { name: "oidc-bearer-token-file", kind: "text", value: "FILE", help: "Sends the token in this file when it fetches the keys" },
-  { name: "oidc-allow-http", kind: "flag", help: "Permits fetching the keys without TLS, on a trusted network" },
+  {
+    name: "oidc-issuer-aliases",
+    kind: "list",
+    value: "NAMES",
+    help: "Additional values of iss to accept, verified with the same keys",
+  },
+  { name: "oidc-audience", kind: "list", value: "NAMES", help: "Accept only OIDC tokens issued for one of these audiences" },
+  {
+    name: "oidc-jwks-url",
+    kind: "text",
+    value: "URL",
+    help: "Fetch the issuer's key set (JWKS) from this URL, without discovery",
+  },
+  { name: "oidc-jwks-file", kind: "text", value: "FILE", help: "Read the issuer's key set (JWKS) from this file" },
+  {
+    name: "oidc-bearer-token-file",
+    kind: "text",
+    value: "FILE",
+    help: "File with a bearer token to send when fetching the issuer's keys",
+  },
+  { name: "oidc-allow-http", kind: "flag", help: "Allow fetching the issuer's keys without TLS. Use only on a trusted network" },
   { name: "oidc-user-claim", kind: "text", value: "CLAIM", help: "Claim to use as the user name. Default: sub" },
   {
     name: "oidc-roles-claim",
@@ -350,7 +365,7 @@ const ACTING: readonly Setting[] = [
     name: "peer-cert-allowed-uri",
     kind: "list",
     value: "URIS",
-    help: "Accepts only members whose certificate has one of these URIs, and needs no host name in it. PREFIX/* matches all below it",
+    help: "Accept only peer certificates with one of these URIs; no host name is then required. PREFIX/* matches any URI under PREFIX",
   },
   {
     name: "peer-crl-file",
@@ -523,7 +538,7 @@ const OFF: readonly string[] = ["false"];
 const ON: readonly string[] = ["true"];
 
 const IDLE: readonly Setting[] = [
-  ...idle("the log is part of the data directory, and its size decides when it is cut", "text", {
+  ...idle("the WAL is stored in the data directory and truncated based on its size", "text", {
     "snapshot-count": NONE,
     "snapshot-catchup-entries": NONE,
     "experimental-snapshot-catchup-entries": NONE,
@@ -531,7 +546,7 @@ const IDLE: readonly Setting[] = [
     "max-snapshots": NONE,
     "max-wals": NONE,
   }),
-  ...idle("the data lie in files of this program's own, which collect writes and give back space by themselves", "text", {
+  ...idle("d-engine does not use bbolt; its storage batches writes and reclaims space automatically", "text", {
     "backend-batch-interval": ["0s"],
     "backend-batch-limit": ["0"],
     "backend-bbolt-freelist-type": NONE,
@@ -539,73 +554,70 @@ const IDLE: readonly Setting[] = [
     "bootstrap-defrag-threshold-megabytes": ["0"],
     "experimental-bootstrap-defrag-threshold-megabytes": ["0"],
   }),
-  ...idle("the data lie in files of this program's own, which need no defragmentation", "flag", {
+  ...idle("d-engine does not use bbolt; its storage needs no defragmentation", "flag", {
     "experimental-stop-grpc-service-on-defrag": OFF,
     "experimental-txn-mode-write-with-shared-buffer": ON,
   }),
-  ...idle("history is deleted in small steps between other work", "text", {
+  ...idle("compaction always runs incrementally, interleaved with other work", "text", {
     "compaction-batch-limit": ["0"],
     "experimental-compaction-batch-limit": ["0"],
     "compaction-sleep-interval": ["0s"],
     "experimental-compaction-sleep-interval": ["0s"],
   }),
-  ...idle(
-    "everything that is read from disk is always checked against its checksum, and members compare their data every ten minutes",
-    "text",
-    {
-      "corrupt-check-time": ["0s"],
-      "experimental-corrupt-check-time": ["0s"],
-      "compact-hash-check-time": NONE,
-      "experimental-compact-hash-check-time": NONE,
-    },
-  ),
-  ...idle(
-    "everything that is read from disk is always checked against its checksum, and members compare their data every ten minutes",
-    "flag",
-    {
-      "experimental-initial-corrupt-check": OFF,
-      "experimental-compact-hash-check-enabled": OFF,
-    },
-  ),
-  ...idle("the features that it switches in etcd are always on here, or do not exist", "text", { "feature-gates": NONE }),
-  ...idle("a lease keeps the time that it has left when another member leads", "flag", {
+  ...idle("checksums are verified on every disk read, and members run a corruption check every ten minutes", "text", {
+    "corrupt-check-time": ["0s"],
+    "experimental-corrupt-check-time": ["0s"],
+    "compact-hash-check-time": NONE,
+    "experimental-compact-hash-check-time": NONE,
+  }),
+  ...idle("checksums are verified on every disk read, and members run a corruption check every ten minutes", "flag", {
+    "experimental-initial-corrupt-check": OFF,
+    "experimental-compact-hash-check-enabled": OFF,
+  }),
+  ...idle("etcd's gated features are either always enabled or not implemented", "text", { "feature-gates": NONE }),
+  ...idle("leases always keep their remaining TTL across leader changes", "flag", {
     "experimental-enable-lease-checkpoint": ON,
     "experimental-enable-lease-checkpoint-persist": ON,
   }),
-  ...idle("a candidate always asks first whether it could win", "flag", { "pre-vote": ON }),
-  ...idle("a member that starts waits a whole election timeout for its leader", "flag", { "initial-election-tick-advance": OFF }),
-  ...idle("a change of members that would cost the majority is always refused", "flag", { "strict-reconfig-check": ON }),
-  ...idle("any number of the 64 members may be learners", "text", { "max-learners": NONE }),
-  ...idle("members with TLS always show certificates to each other", "flag", { "peer-client-cert-auth": ON }),
-  ...idle("a member's certificate is not compared with the address that it comes from", "flag", {
+  ...idle("pre-vote is always enabled", "flag", { "pre-vote": ON }),
+  ...idle("a starting member always waits a full election timeout for a leader", "flag", {
+    "initial-election-tick-advance": OFF,
+  }),
+  ...idle("membership changes that would cause quorum loss are always rejected", "flag", { "strict-reconfig-check": ON }),
+  ...idle("any of the up to 64 members may be learners", "text", { "max-learners": NONE }),
+  ...idle("peer TLS always uses mutual authentication", "flag", { "peer-client-cert-auth": ON }),
+  ...idle("a peer's certificate is not checked against its source address", "flag", {
     "peer-skip-client-san-verification": NONE,
     "experimental-peer-skip-client-san-verification": NONE,
     "skip-client-san-verification": NONE,
   }),
-  ...idle("links between members find out by themselves that the other side is gone", "text", {
+  ...idle("peer connections detect dead peers automatically", "text", {
     "raft-read-timeout": NONE,
     "raft-write-timeout": NONE,
   }),
-  ...idle("a client may ask as often as it likes whether the server is there", "text", { "grpc-keepalive-min-time": NONE }),
-  ...idle("a port is free again as soon as its last server has closed, and is never shared with another process", "flag", {
+  ...idle("client keepalive pings are not rate-limited", "text", { "grpc-keepalive-min-time": NONE }),
+  ...idle("a port can always be reused once its listener has closed, and is never shared with another process", "flag", {
     "socket-reuse-address": NONE,
     "socket-reuse-port": OFF,
   }),
-  ...idle("the gateway is part of the server and needs no certificate to reach it", "text", {
+  ...idle("the gateway runs inside the server and needs no client certificate", "text", {
     "client-cert-file": NONE,
     "client-key-file": NONE,
   }),
-  ...idle("there is one log, which log-format and log-level describe", "text", {
+  ...idle("there is a single logger, configured by log-format and log-level", "text", {
     logger: ["zap", "capnslog"],
     "log-package-levels": NONE,
   }),
-  ...idle("it is for enable-log-rotation, and this program does not rotate its log files", "text", {
+  ...idle("it applies to enable-log-rotation, and d-engine does not rotate its log files", "text", {
     "log-rotation-config-json": NONE,
   }),
-  ...idle("the metrics are always the same", "text", { metrics: ["basic"] }),
-  ...idle("there is no profiler here; node --inspect has one", "flag", { "enable-pprof": OFF }),
-  ...idle("there are no traces", "flag", { "enable-distributed-tracing": OFF, "experimental-enable-distributed-tracing": OFF }),
-  ...idle("there are no traces", "text", {
+  ...idle("the set of metrics is fixed", "text", { metrics: ["basic"] }),
+  ...idle("pprof is not available; use node --inspect to profile", "flag", { "enable-pprof": OFF }),
+  ...idle("distributed tracing is not supported", "flag", {
+    "enable-distributed-tracing": OFF,
+    "experimental-enable-distributed-tracing": OFF,
+  }),
+  ...idle("distributed tracing is not supported", "text", {
     "distributed-tracing-address": NONE,
     "distributed-tracing-instance-id": NONE,
     "distributed-tracing-sampling-rate": ["0"],
@@ -615,20 +627,23 @@ const IDLE: readonly Setting[] = [
     "experimental-distributed-tracing-sampling-rate": ["0"],
     "experimental-distributed-tracing-service-name": NONE,
   }),
-  ...idle("slow requests are counted by the metrics and not logged", "text", {
+  ...idle("slow requests are reported in metrics, not logged", "text", {
     "warning-apply-duration": NONE,
     "experimental-warning-apply-duration": NONE,
     "warning-unary-request-duration": NONE,
     "experimental-warning-unary-request-duration": NONE,
   }),
-  ...idle("memory is not locked: a machine that swaps makes this member slow", "flag", {
+  ...idle("memory is not locked, so swapping slows this member down", "flag", {
     "memory-mlock": OFF,
     "experimental-memory-mlock": OFF,
   }),
-  ...idle("a cluster is not downgraded", "text", { "downgrade-check-time": NONE, "experimental-downgrade-check-time": NONE }),
-  ...idle("there is no API but etcd's third", "text", { "v2-deprecation": NONE }),
-  ...idle("etcd ignores it too", "flag", { "next-cluster-version-compatible": OFF }),
-  ...idle("etcd ignores it too", "ignored", {
+  ...idle("cluster downgrades are not supported", "text", {
+    "downgrade-check-time": NONE,
+    "experimental-downgrade-check-time": NONE,
+  }),
+  ...idle("only the etcd v3 API is supported", "text", { "v2-deprecation": NONE }),
+  ...idle("etcd also ignores it", "flag", { "next-cluster-version-compatible": OFF }),
+  ...idle("etcd also ignores it", "ignored", {
     "cluster-active-size": NONE,
     "cluster-remove-delay": NONE,
     "cluster-sync-interval": NONE,
@@ -645,7 +660,7 @@ const IDLE: readonly Setting[] = [
     v: NONE,
     vv: NONE,
   }),
-  ...idle("it is for a proxy or a discovery service, and this program has neither", "text", {
+  ...idle("d-engine has no proxy mode and does not use a discovery service", "text", {
     "discovery-fallback": NONE,
     "discovery-cacert": NONE,
     "discovery-cert": NONE,
@@ -662,7 +677,7 @@ const IDLE: readonly Setting[] = [
     "proxy-write-timeout": NONE,
     "proxy-read-timeout": NONE,
   }),
-  ...idle("it is for a proxy or a discovery service, and this program has neither", "flag", {
+  ...idle("d-engine has no proxy mode and does not use a discovery service", "flag", {
     "discovery-insecure-transport": ON,
     "discovery-insecure-skip-tls-verify": OFF,
   }),
@@ -670,7 +685,7 @@ const IDLE: readonly Setting[] = [
 
 const REFUSED: readonly Setting[] = [
   ...strict(
-    "this program does not ask a discovery service. Name the members with initial-cluster, or in the DNS with discovery-srv",
+    "d-engine does not use a discovery service. List the members in initial-cluster, or in DNS with discovery-srv",
     "text",
     {
       discovery: NONE,
@@ -679,16 +694,16 @@ const REFUSED: readonly Setting[] = [
       "discovery-token": NONE,
     },
   ),
-  ...strict("there is no API but etcd's third", "flag", { "enable-v2": OFF }),
-  ...strict("there is no API but etcd's third", "text", { "experimental-enable-v2v3": NONE }),
-  ...strict("this program is no proxy", "text", { proxy: ["off"] }),
+  ...strict("only the etcd v3 API is supported", "flag", { "enable-v2": OFF }),
+  ...strict("only the etcd v3 API is supported", "text", { "experimental-enable-v2v3": NONE }),
+  ...strict("d-engine has no proxy mode", "text", { proxy: ["off"] }),
   ...strict(
-    "log and data are kept and checked together. They have a few GiB at most. Leave wal-dir out, and put data-dir on the fast disk",
+    "the WAL and the data are stored and verified together, and take a few GiB at most. Remove wal-dir and put data-dir on the fast disk",
     "text",
     { "wal-dir": NONE },
   ),
   ...strict(
-    "this program keeps no old logs. Leave it out, and let logrotate move the files and send SIGHUP. Then the files are reopened",
+    "d-engine does not rotate its logs. Remove the setting, and have logrotate move the files and send SIGHUP to reopen them",
     "flag",
     {
       "enable-log-rotation": OFF,

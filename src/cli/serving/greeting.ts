@@ -23,7 +23,7 @@ interface Greeting {
 }
 
 /** Logged when several server threads are configured but only one can run. */
-const ONE_FRONT_END = "only one front end runs: more need Linux, Node 22.12 or later, and a port";
+const ONE_FRONT_END = "running a single server thread: more require Linux, Node 22.12 or later, and a TCP port";
 
 export function greet(world: World, log: ServerLog, greeting: Greeting): void {
   const { engine, settings, dataDir, syncMs, server, metrics } = greeting;
@@ -46,19 +46,20 @@ export function greet(world: World, log: ServerLog, greeting: Greeting): void {
       ...(metrics.length === 0 ? {} : { metrics: metrics.join(", ") }),
     });
     if (isShort) log.write("info", ONE_FRONT_END);
-    if (settings.engine.unsafeNoFsync === true) log.write("warn", "writes are not synced: a power cut loses acknowledged writes");
+    if (settings.engine.unsafeNoFsync === true)
+      log.write("warn", "fsync is disabled: acknowledged writes are lost on power failure");
     return;
   }
-  const sync = syncMs === undefined ? "" : ` (a small write is synced in ${syncMs.toFixed(syncMs < 10 ? 2 : 0)} ms)`;
+  const sync = syncMs === undefined ? "" : ` (fsync latency ${syncMs.toFixed(syncMs < 10 ? 2 : 0)} ms)`;
   world.say(
     [
-      `d-engine ${VERSION}, with etcd's API of version ${ETCD_VERSION}: member ${engine.name} (${engine.memberId}) ${engine.clusterId === "" ? "which waits for its cluster" : `of cluster ${engine.clusterId}`}`,
+      `d-engine ${VERSION} (etcd API ${ETCD_VERSION}): member ${engine.name} (${engine.memberId}) ${engine.clusterId === "" ? "waiting for its cluster" : `of cluster ${engine.clusterId}`}`,
       `  data     ${dataDir}${sync}`,
       `  clients  ${clients.join(", ")}`,
-      ...(isShort ? [`  threads  ${ONE_FRONT_END}`] : frontEnds === 1 ? [] : [`  threads  ${frontEnds} front ends`]),
+      ...(isShort ? [`  threads  ${ONE_FRONT_END}`] : frontEnds === 1 ? [] : [`  threads  ${frontEnds} server threads`]),
       ...(members === undefined ? [] : [`  members  ${members}`]),
       ...(metrics.length === 0 ? [] : [`  metrics  ${metrics.join(", ")}`]),
-      ...(settings.engine.unsafeNoFsync === true ? ["  WRITES ARE NOT SYNCED: a power cut loses acknowledged writes"] : []),
+      ...(settings.engine.unsafeNoFsync === true ? ["  FSYNC IS DISABLED: acknowledged writes are lost on power failure"] : []),
       "try, in another terminal:",
       ...commandsToTry(world, clients, settings).map((command) => `  ${command}`),
     ].join("\n"),

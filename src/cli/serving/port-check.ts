@@ -33,7 +33,7 @@ export async function checkPorts({ serve, metrics, engine }: NodeConfig, waitMs:
       const shown = formatAddress(place);
       const [other, its] = taken.get(shown) ?? [];
       if (other === setting && setting === "listen-client-urls" && sharePort(place, its!)) continue;
-      if (other !== undefined) throw new ExitError(EXIT.usage, `${setting}: ${shown} is in ${other} already`);
+      if (other !== undefined) throw new ExitError(EXIT.usage, `${setting}: ${shown} is already used by ${other}`);
       taken.set(shown, [setting, place]);
       // oxlint-disable-next-line no-await-in-loop -- the next one may be the same port at another address
       await tryPort(place, until).catch((error: unknown) => {
@@ -63,7 +63,7 @@ async function tryPort(place: Address, until: number): Promise<void> {
 /** Returns the error for a failed listen, naming the setting. */
 export function listenFailure(error: unknown, setting: string, shown: string): ExitError {
   const { code, message } = error as NodeJS.ErrnoException;
-  const reason = code === "EADDRINUSE" ? `another process listens on ${shown}` : `${shown}: ${message}`;
+  const reason = code === "EADDRINUSE" ? `${shown} is already in use by another process` : `${shown}: ${message}`;
   // The address is not local, or this user may not listen on it. Retrying won't help; the
   // configuration must change.
   const isSetting = code === "EADDRNOTAVAIL" || EngineError.is(error);

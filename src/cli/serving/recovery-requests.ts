@@ -30,7 +30,7 @@ export async function followRecoveryRequests(
       told = undefined;
     } catch (error) {
       // Don't let a file that cannot be removed flood the log.
-      if (told !== messageOf(error)) log.write("error", "a request of auth recover is refused", { reason: messageOf(error) });
+      if (told !== messageOf(error)) log.write("error", "rejected auth recover request", { reason: messageOf(error) });
       told = messageOf(error);
     }
   };
@@ -54,10 +54,10 @@ async function recoverRoot(engine: Engine, directory: string, log: ServerLog): P
       await change({ kind: "changePassword", user: ROOT, hash });
       await change({ kind: "grantRole", user: ROOT, role: ROOT });
     });
-    log.write("warn", "auth recover: somebody with access to the data directory has given root a new password");
+    log.write("warn", "root password was reset by auth recover through the data directory");
   } catch (error) {
     problem = messageOf(error);
-    log.write("error", "auth recover has failed", { reason: problem });
+    log.write("error", "auth recover failed", { reason: problem });
   }
   await leaveRecoveryAnswer(directory, request, problem);
 }

@@ -82,7 +82,7 @@ function openOutput(output: string, world: World): LogOutput {
   try {
     const file = pino.destination({ dest: output, sync: true });
     // A full disk must not crash the server, so report the error on stderr.
-    file.on("error", (error: Error) => world.say(`the log cannot be written to ${output}: ${error.message}`));
+    file.on("error", (error: Error) => world.say(`failed to write log to ${output}: ${error.message}`));
     return { write: (line) => void file.write(`${line}\n`), reopen: () => file.reopen() };
   } catch (error) {
     throw new ExitError(EXIT.refused, `log-outputs: ${messageOf(error)}`, { cause: error });

@@ -76,7 +76,7 @@ async function awaitDirectory(
     const inUse = existsSync(directory) ? await directoryInUse(directory) : undefined;
     if (inUse === undefined || signal.aborted) return hasWaited;
     if (performance.now() >= until) throw inUse;
-    if (!hasWaited) log.write("info", `${inUse.message}: waiting until it is free`, { waitMs: waitForDirMs });
+    if (!hasWaited) log.write("info", `${inUse.message}: waiting for it to be released`, { waitMs: waitForDirMs });
     // oxlint-disable-next-line no-await-in-loop -- the same
     // The next iteration checks the signal.
     await sleep(DIRECTORY_POLL_MS, undefined, { signal }).catch(() => {});
@@ -93,14 +93,14 @@ async function forceNewCluster({ dataDir }: NodeConfig["engine"], log: ServerLog
   if (isRecovered(directory)) {
     log.write(
       "warn",
-      "force-new-cluster changes nothing: a new cluster was made of this member already. Remove the setting; `d-engine recover` can make another one",
+      "force-new-cluster is ignored: a new cluster was already created from this member. Remove the setting; use `d-engine recover` to create another",
     );
     return;
   }
   if (foundedMember(directory) === undefined)
-    throw new ExitError(EXIT.refused, `force-new-cluster needs the data of a member, and there are none in ${directory}`);
+    throw new ExitError(EXIT.refused, `force-new-cluster requires member data, but ${directory} contains none`);
   const recovered = await recoverEngine({ from: directory, signal });
-  log.write("warn", "force-new-cluster has made a new cluster of this member alone. Remove the setting", { ...recovered });
+  log.write("warn", "force-new-cluster created a new single-member cluster. Remove the setting", { ...recovered });
 }
 
 /** Fsync latency above which users notice that every write waits for the disk. */
@@ -114,7 +114,7 @@ const DAY_MS = 86_400_000;
 /** Resolves once a signal has stopped the server and leadership has been transferred. */
 async function runServer(settings: NodeConfig, log: ServerLog, world: World): Promise<void> {
   const isKept = settings.engine.dataDir !== "memory:";
-  const dataDir = isKept ? path.resolve(String(settings.engine.dataDir)) : "memory: nothing is kept";
+  const dataDir = isKept ? path.resolve(String(settings.engine.dataDir)) : "memory: not persisted";
   const syncMs = isKept ? syncTimeMs(dataDir) : undefined;
   const engine = await openEngine({
     ...settings.engine,
@@ -126,7 +126,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
   });
   const renewing = setInterval(() => {
     withOwnCertificates(settings, true).catch((error: unknown) =>
-      log.write("error", "no certificate was made", { reason: String(error) }),
+      log.write("error", "failed to renew self-signed certificate", { reason: String(error) }),
     );
   }, DAY_MS);
   let server: Server | undefined;
@@ -139,13 +139,16 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
     rereadAtHangup(engine, log, world);
     greet(world, log, { engine, settings, dataDir, syncMs, server, metrics: metrics.addresses });
     if (syncMs !== undefined && syncMs > SLOW_SYNC_MS)
-      log.write("warn", "the disk is slow: each write waits for a sync", { syncMs: Math.round(syncMs * 100) / 100 });
+      log.write("warn", "slow disk: every write waits for fsync", { syncMs: Math.round(syncMs * 100) / 100 });
     const recover = async (): Promise<void> =>
       isKept ? followRecoveryRequests(engine, dataDir, log, closing.signal) : undefined;
     announceReady(engine, { urls: clientUrlsOf(settings, server), recover }, log, world);
     await ended(engine, world.signal);
     leave = settings.leavesOnStop;
-    log.write("info", "closing: calls under way end, then leadership is handed over; a second signal ends it at once");
+    log.write(
+      "info",
+      "shutting down: draining in-flight requests, then transferring leadership; send a second signal to exit immediately",
+    );
   } finally {
     clearInterval(renewing);
     closing.abort();
@@ -160,7 +163,7 @@ async function runServer(settings: NodeConfig, log: ServerLog, world: World): Pr
 /** Reloads the peer and client certificates on SIGHUP. The engine logs each result. */
 function rereadAtHangup(engine: Engine, log: ServerLog, world: World): void {
   world.onHangup(() => {
-    if (internalsOf(engine)?.certificates.reread() === 0) log.write("info", "SIGHUP: there are no certificates to reread");
+    if (internalsOf(engine)?.certificates.reread() === 0) log.write("info", "received SIGHUP: no certificates to reload");
   });
 }
 
@@ -194,7 +197,7 @@ async function ended(engine: Engine, signal: AbortSignal): Promise<void> {
   try {
     for await (const state of engine.stateChanges({ signal })) {
       if (state.kind === "failed")
-        throw new ExitError(EXIT.refused, `this member has failed: ${state.error.message}`, { cause: state.error });
+        throw new ExitError(EXIT.refused, `member failed: ${state.error.message}`, { cause: state.error });
       if (state.kind === "removed") throw new ExitError(EXIT.refused, "the member has been permanently removed from the cluster");
     }
   } catch (error) {

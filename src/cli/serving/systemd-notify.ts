@@ -20,14 +20,13 @@ export function notifyReady({ environment }: World, log: ServerLog): void {
   const { PATH = "" } = environment;
   execFile("systemd-notify", ["--ready"], { env: { PATH, NOTIFY_SOCKET: socket }, timeout: TIMEOUT_MS }, (error) => {
     if (error !== null) {
-      const reason =
-        (error as NodeJS.ErrnoException).code === "ENOENT" ? "there is no program systemd-notify" : error.message.trim();
-      log.write("error", "systemd waits for the message that this server is ready, but it could not be sent", { reason });
-    } else if (process.getuid?.() === 0) log.write("info", "systemd was told that this server is ready");
+      const reason = (error as NodeJS.ErrnoException).code === "ENOENT" ? "systemd-notify not found" : error.message.trim();
+      log.write("error", "failed to notify systemd of readiness", { reason });
+    } else if (process.getuid?.() === 0) log.write("info", "notified systemd of readiness");
     else
       log.write(
         "info",
-        "systemd was told that this server is ready; if the server does not run as root, systemd only listens with NotifyAccess=all in the unit",
+        "notified systemd of readiness; a server that does not run as root requires NotifyAccess=all in its unit",
       );
   });
 }

@@ -69,7 +69,7 @@ export function startCommand(context: Ending, asker: Asker, command: string): St
     stdout: () => stdout,
     printed: async (pattern) => {
       while (!pattern.test(stdout)) {
-        assert.equal(ran, undefined, `${command} has ended: ${ran?.stderr}`);
+        assert.equal(ran, undefined, `${command} has exited: ${ran?.stderr}`);
         await once(changes, "change");
       }
     },

@@ -11,5 +11,5 @@ import { ROOT } from "../../../test/support/paths.ts";
 export function assertGolden(file: string, text: string): void {
   const full = path.join(ROOT, file);
   if (process.env["D_ENGINE_WRITE_GOLDEN"] === "1") writeFileSync(full, text);
-  assert.equal(text, readFileSync(full, "utf8"), `${file} is out of date: D_ENGINE_WRITE_GOLDEN=1 writes it anew`);
+  assert.equal(text, readFileSync(full, "utf8"), `${file} is out of date: run with D_ENGINE_WRITE_GOLDEN=1 to regenerate it`);
 }

@@ -12,7 +12,7 @@ import type { AuditLog } from "./audit-log.ts";
 import { resolveAudit, type AuditOptions } from "./audit-options.ts";
 import { createAuditLog, linkAuditLog } from "./audit-writer.ts";
 
-const LINUX = { skip: process.platform === "linux" ? false : "it needs /dev/full and mkfifo", timeout: 20_000 };
+const LINUX = { skip: process.platform === "linux" ? false : "requires /dev/full and mkfifo", timeout: 20_000 };
 const clock = createNodeClock();
 
 function put(key: string, more: Partial<AuditEvent> = {}): AuditEvent {

@@ -71,9 +71,9 @@ export function resolveAudit(options: AuditOptions | undefined): AuditSettings |
     refusalsPerSecondMax = AUDIT_DENIALS_PER_SECOND_DEFAULT,
   } = options;
   if (typeof to !== "string" || to === "")
-    throw invalidArgument("audit.to", `it must be a path or "${STANDARD_OUTPUT}", not ${describeValue(to)}`);
+    throw invalidArgument("audit.to", `must be a path or "${STANDARD_OUTPUT}", not ${describeValue(to)}`);
   if (!Array.isArray(omit) || omit.length > RULES_MAX)
-    throw invalidArgument("audit.omit", `it must be a list of at most ${RULES_MAX} rules`);
+    throw invalidArgument("audit.omit", `must be an array of at most ${RULES_MAX} rules`);
   checkNumber(bufferBytesMax, "audit.bufferBytesMax", { min: AUDIT_BUFFER_BYTES_MIN, max: AUDIT_BUFFER_BYTES_MAX });
   checkNumber(refusalsPerSecondMax, "audit.refusalsPerSecondMax", { min: 1 });
   return { to: to === STANDARD_OUTPUT ? to : resolve(to), omit: omit.map(checkedRule), bufferBytesMax, refusalsPerSecondMax };
@@ -82,10 +82,10 @@ export function resolveAudit(options: AuditOptions | undefined): AuditSettings |
 function checkedRule(rule: AuditRule): AuditRule {
   checkOptions(rule ?? null, KNOWN_OF_RULE, "audit.omit");
   const lists = Object.entries(rule).filter(([, list]) => list !== undefined);
-  if (lists.length === 0) throw invalidArgument("audit.omit", "an empty rule would leave out every line");
+  if (lists.length === 0) throw invalidArgument("audit.omit", "an empty rule would omit every line");
   for (const [name, list] of lists) {
     if (!Array.isArray(list) || list.length === 0 || !list.every((each) => typeof each === "string"))
-      throw invalidArgument("audit.omit", `${name} must be a list of texts, not ${describeValue(list)}`);
+      throw invalidArgument("audit.omit", `${name} must be a non-empty array of strings, not ${describeValue(list)}`);
   }
   for (const outcome of rule.outcomes ?? []) checkChoice(outcome, "audit.omit", OUTCOMES);
   return Object.fromEntries(lists.map(([name, list]) => [name, [...(list as string[])]]));

@@ -74,7 +74,7 @@ class AuditWriter implements AuditOutlet {
         this.#isTelling = false;
         this.#tellSoon();
       },
-      onFailure: (error) => this.#warn("the audit log cannot be written: its lines wait", { reason: messageOf(error) }),
+      onFailure: (error) => this.#warn("failed to write audit log; buffering lines", { reason: messageOf(error) }),
     });
   }
 
@@ -99,7 +99,7 @@ class AuditWriter implements AuditOutlet {
     if (this.#timer !== undefined || this.#dropped === this.#told) return;
     this.#timer = this.#parts.clock.setTimer(TELL_MS, () => {
       this.#timer = undefined;
-      this.#warn("the audit log has dropped lines", { droppedLines: this.#dropped });
+      this.#warn("dropped audit log lines", { droppedLines: this.#dropped });
       if (!this.#isTelling) this.#tell();
     });
     this.#timer.unref?.();
@@ -129,6 +129,6 @@ class AuditWriter implements AuditOutlet {
     this.#tell();
     const unwrittenLines = await this.#output.close(timeoutMs);
     if (unwrittenLines + this.#dropped > 0)
-      this.#parts.warn("the audit log is not complete", { droppedLines: this.#dropped, unwrittenLines });
+      this.#parts.warn("audit log is incomplete", { droppedLines: this.#dropped, unwrittenLines });
   }
 }

@@ -143,7 +143,7 @@ export class AuditedCall {
 
   /** The caller stopped waiting, which must not hide a change from the audit log. */
   onCancel(): void {
-    this.onError(new EngineError("ABORTED", "the call was given up", { reason: undefined }, { mayHaveApplied: true }));
+    this.onError(new EngineError("ABORTED", "call was cancelled", { reason: undefined }, { mayHaveApplied: true }));
   }
 }
 

@@ -177,7 +177,7 @@ export class AuthCalls implements Auth {
 /** Returns the name, or throws INVALID_ARGUMENT. */
 export function checkAccountName(name: unknown, argument: string): string {
   if (isAccountName(name)) return name;
-  throw invalidArgument(argument, `a name is a text of 1 to ${NAME_LENGTH_MAX} characters, not ${describeValue(name)}`);
+  throw invalidArgument(argument, `must be a string of 1 to ${NAME_LENGTH_MAX} characters, got ${describeValue(name)}`);
 }
 
 /** Builds the change that sets limits. Throws INVALID_ARGUMENT. */
@@ -186,13 +186,13 @@ export function limitsChange(of: LimitsOf, limits: UsageLimits): AccountChange {
   checkOptions(limits ?? null, KNOWN_LIMITS, "limits");
   for (const name of LIMIT_NAMES) checkNumber(limits[name], name, { min: name === "operationsPerSecondMax" ? 1 : 0 });
   const values = Object.fromEntries(LIMIT_NAMES.map((name) => [name, limits[name]]));
-  if ("user" in of === "prefix" in of) throw invalidArgument("of", "it must have either a user or a prefix");
+  if ("user" in of === "prefix" in of) throw invalidArgument("of", "must have exactly one of user and prefix");
   if ("user" in of) return { kind: "setLimits", of: { user: checkAccountName(of.user, "user") }, values };
   const ofUsers = USER_LIMIT_NAMES.find((name) => limits[name] !== undefined);
-  if (ofUsers !== undefined) throw invalidArgument(ofUsers, "only a user can have this limit, not a prefix");
+  if (ofUsers !== undefined) throw invalidArgument(ofUsers, "this limit applies only to users, not to prefixes");
   const { start } = toInterval(of);
   if (start.length > LIMITED_PREFIX_BYTES_MAX)
-    throw invalidArgument("prefix", `it has at most ${LIMITED_PREFIX_BYTES_MAX} bytes`);
+    throw invalidArgument("prefix", `must be at most ${LIMITED_PREFIX_BYTES_MAX} bytes`);
   return { kind: "setLimits", of: { prefix: mapKey(start) }, values };
 }
 
@@ -202,14 +202,14 @@ function userAndRole(user: string, role: string): { readonly user: string; reado
 
 function checkedPassword(password: unknown): string {
   // The error must not reveal the password.
-  if (typeof password !== "string" || password === "") throw invalidArgument("password", "it must be a text that is not empty");
+  if (typeof password !== "string" || password === "") throw invalidArgument("password", "must be a non-empty string");
   return password;
 }
 
 function listOf<T>(list: readonly T[] | undefined, argument: string, lengthMax: number): readonly T[] {
   if (list === undefined) return [];
   if (Array.isArray(list) && list.length <= lengthMax) return [...(list as readonly T[])];
-  throw invalidArgument(argument, `it must be an array of at most ${lengthMax} elements`);
+  throw invalidArgument(argument, `must be an array of at most ${lengthMax} elements`);
 }
 
 function byName(one: { readonly name: string }, other: { readonly name: string }): number {
@@ -225,7 +225,7 @@ function grantOf(permission: Permission): Grant {
   const grant = [access, mapKey(start) || "\0", end === undefined ? "\0" : mapKey(end)];
   // In a grant, the range ends "" and "\0" have special meanings.
   if (isGrant(grant) && (end === undefined || grant[1] < grant[2])) return grant;
-  throw invalidArgument("target", `a range must end behind its start, and its bounds have at most ${KEY_BYTES_MAX} bytes`);
+  throw invalidArgument("target", `range end must be greater than its start, and each must be at most ${KEY_BYTES_MAX} bytes`);
 }
 
 function permissionOf([access, key, end]: Grant): Permission {

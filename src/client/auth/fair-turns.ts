@@ -101,9 +101,9 @@ export class FairTurns {
 
 /** Creates the error for work rejected by the named limit. */
 export function tooMany(limit: string, max: number): EngineError<"OVERLOADED"> {
-  return new EngineError("OVERLOADED", `the limit ${limit} of ${max} is reached`, { limit, max, retryAfterMs: RETRY_AFTER_MS });
+  return new EngineError("OVERLOADED", `limit ${limit} reached (${max})`, { limit, max, retryAfterMs: RETRY_AFTER_MS });
 }
 
 function abandoned({ reason }: AbortSignal): EngineError<"ABORTED"> {
-  return new EngineError("ABORTED", "nobody waits for the answer any more", { reason });
+  return new EngineError("ABORTED", "request was cancelled while queued", { reason });
 }

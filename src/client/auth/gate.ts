@@ -196,7 +196,7 @@ export class Gate {
     const max = WAITING_MAX[kind];
     if (this.#waiting[kind] >= max) {
       const details = { limit: "judgedCalls", max, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-      throw new EngineError("OVERLOADED", `${max} calls already wait until their rights are known`, details);
+      throw new EngineError("OVERLOADED", `too many calls are waiting for authorization (limit ${max})`, details);
     }
     this.#waiting[kind]++;
     try {
@@ -289,7 +289,7 @@ export class Gate {
     if (news.kind === "caughtUp") this.#doubt = "none";
     else if (news.kind === "copy") {
       this.accounts = new Accounts();
-      for (const text of news.texts) assert(this.accounts.restore(parseAsciiJson(text)), "a copy of accounts can be read");
+      for (const text of news.texts) assert(this.accounts.restore(parseAsciiJson(text)), "auth store snapshot is valid");
       this.#doubt ??= news.doubt;
       this.#noteChange();
     } else {
@@ -330,6 +330,6 @@ export class Gate {
 }
 
 function staleError(): EngineError {
-  const message = `this member has heard from no majority for ${STALE_MS_MAX} ms, so it does not know which rights still hold`;
+  const message = `cannot verify permissions: this member has had no contact with a quorum for ${STALE_MS_MAX} ms`;
   return new EngineError("UNAVAILABLE", message, { reason: "noQuorum" });
 }

@@ -26,10 +26,10 @@ const APPLICATION: Asker = { source: "" };
 
 /** Returns why the string is not a valid password, or undefined if it is valid. */
 export function passwordProblem(password: string): string | undefined {
-  if (typeof password !== "string" || password === "") return "it must be a text that is not empty";
-  if (Buffer.byteLength(password) > PASSWORD_BYTES_MAX) return `it must have at most ${PASSWORD_BYTES_MAX} bytes`;
+  if (typeof password !== "string" || password === "") return "must be a non-empty string";
+  if (Buffer.byteLength(password) > PASSWORD_BYTES_MAX) return `must be at most ${PASSWORD_BYTES_MAX} bytes`;
   // bcrypt implementations disagree on how to treat NUL bytes.
-  return password.includes("\0") ? "it must have no zero byte" : undefined;
+  return password.includes("\0") ? "must not contain a NUL byte" : undefined;
 }
 
 export interface PasswordThreadsOptions {
@@ -112,7 +112,7 @@ class PasswordThread {
     }
     this.#worker.on("message", (answer: PasswordAnswer) => this.#onAnswer(answer));
     this.#worker.on("error", (error) => this.end(failedThread(messageOf(error))));
-    this.#worker.on("exit", () => this.end(failedThread("it has ended")));
+    this.#worker.on("exit", () => this.end(failedThread("thread exited")));
     this.#worker.unref();
   }
 
@@ -122,7 +122,7 @@ class PasswordThread {
 
   run(order: PasswordOrder): Promise<string | boolean> {
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.end(failedThread(`one hash took more than ${HASH_MS_MAX} ms`)), HASH_MS_MAX);
+    this.#timer = setTimeout(() => this.end(failedThread(`hashing timed out after ${HASH_MS_MAX} ms`)), HASH_MS_MAX);
     return new Promise((resolve, reject) => {
       this.#work = { resolve, reject };
       this.#worker.postMessage(order, []);
@@ -149,12 +149,12 @@ class PasswordThread {
 }
 
 function failedThread(reason: string): EngineError {
-  const invariant = "a thread that hashes a password answers";
-  return new EngineError("INTERNAL", `a thread that hashes passwords has failed: ${reason}`, { invariant });
+  const invariant = "password thread responds to every request";
+  return new EngineError("INTERNAL", `password hashing thread failed: ${reason}`, { invariant });
 }
 
 function closedPool(): EngineError {
-  return new EngineError("CLOSED", "the threads that hash passwords are closed", {});
+  return new EngineError("CLOSED", "password hashing pool is closed", {});
 }
 
 let applicationThreads: PasswordThreads | undefined;

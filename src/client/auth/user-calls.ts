@@ -189,7 +189,13 @@ export class UserCalls extends CallSender implements WatchRights {
     return new Promise((resolve, reject) => {
       const timer = this.#clock.setTimer(Math.min(timeoutMs, TIMER_MS_MAX), () => {
         const details = { timeoutMs, waitedFor: "leader" } as const;
-        reject(new EngineError("TIMEOUT", `no leader has confirmed the user's rights within ${timeoutMs} ms`, details));
+        reject(
+          new EngineError(
+            "TIMEOUT",
+            `timed out after ${timeoutMs} ms waiting for the leader to confirm the user's permissions`,
+            details,
+          ),
+        );
       });
       void this.#gate
         .admit(this.caller, needs, mustCatchUp)
@@ -261,5 +267,5 @@ export class UserCalls extends CallSender implements WatchRights {
 }
 
 function userClosedError(): EngineError {
-  return new EngineError("CLOSED", "the user's client is closed", {});
+  return new EngineError("CLOSED", "user client is closed", {});
 }

@@ -8,17 +8,16 @@ import { EngineError } from "../../errors.ts";
 
 /** Reasons used in error details. Servers map them to etcd's errors. */
 export const AUTH_REASONS = {
-  noUser: "auth is on, and nobody has logged in",
-  badToken: "the token is not valid, or not any more",
-  authDisabled: "auth is off",
-  roleNotGranted: "the user does not have the role",
-  rootMissing: 'there is no user "root"',
-  rootRoleMissing: 'the user "root" does not have the role "root"',
-  rootNeeded: 'while auth is on, the user "root" and its role "root" must stay',
+  noUser: "authentication is required",
+  badToken: "auth token is invalid or expired",
+  authDisabled: "authentication is not enabled",
+  roleNotGranted: "role is not granted to the user",
+  rootMissing: 'user "root" does not exist',
+  rootRoleMissing: 'user "root" does not have the "root" role',
+  rootNeeded: 'cannot remove the "root" user or its "root" role while authentication is enabled',
 } as const;
 
-const ACCOUNTS_FULL = `there can be ${USERS_MAX} users with ${USER_ROLES_MAX} roles each, and ${ROLES_MAX} roles with \
-${ROLE_GRANTS_MAX} permissions each, in ${ACCOUNTS_BYTES_MAX} bytes together`;
+const ACCOUNTS_FULL = `auth store is full: the limits are ${USERS_MAX} users with ${USER_ROLES_MAX} roles each, ${ROLES_MAX} roles with ${ROLE_GRANTS_MAX} permissions each, and ${ACCOUNTS_BYTES_MAX} bytes in total`;
 /** Maximum bytes of a key shown in an error. */
 const TARGET_BYTES_MAX = 256;
 /** An error lists at most this many keys. */
@@ -38,19 +37,19 @@ const ERRORS: Readonly<Record<AccountRefusal, (name?: string) => EngineError>> =
   readDenied: (target) => denied("read", target),
   writeDenied: (target) => denied("write", target),
   adminDenied: () => denied("admin", undefined),
-  userNotFound: (id = "") => new EngineError("NOT_FOUND", `there is no user "${id}"`, { what: "user", id }),
-  roleNotFound: (id = "") => new EngineError("NOT_FOUND", `there is no role "${id}"`, { what: "role", id }),
+  userNotFound: (id = "") => new EngineError("NOT_FOUND", `user "${id}" not found`, { what: "user", id }),
+  roleNotFound: (id = "") => new EngineError("NOT_FOUND", `role "${id}" not found`, { what: "role", id }),
   permissionNotFound: (id = "") =>
-    new EngineError("NOT_FOUND", `the role "${id}" has no permission for just these keys`, { what: "permission", id }),
-  userExists: (id = "") => new EngineError("ALREADY_EXISTS", `there is a user "${id}" already`, { what: "user", id }),
-  roleExists: (id = "") => new EngineError("ALREADY_EXISTS", `there is a role "${id}" already`, { what: "role", id }),
+    new EngineError("NOT_FOUND", `role "${id}" has no permission on exactly this key or range`, { what: "permission", id }),
+  userExists: (id = "") => new EngineError("ALREADY_EXISTS", `user "${id}" already exists`, { what: "user", id }),
+  roleExists: (id = "") => new EngineError("ALREADY_EXISTS", `role "${id}" already exists`, { what: "role", id }),
   authDisabled: () => refused(AUTH_REASONS.authDisabled),
   roleNotGranted: () => refused(AUTH_REASONS.roleNotGranted),
   rootMissing: () => refused(AUTH_REASONS.rootMissing),
   rootRoleMissing: () => refused(AUTH_REASONS.rootRoleMissing),
   rootNeeded: () => refused(AUTH_REASONS.rootNeeded),
   accountsFull: () => refused(ACCOUNTS_FULL),
-  limitsFull: () => refused(`at most ${LIMITED_MAX} users and prefixes can have limits`),
+  limitsFull: () => refused(`cannot set limits on more than ${LIMITED_MAX} users and prefixes`),
 };
 
 export function isAccountRefusal(code: RefusalCode): code is AccountRefusal {
@@ -85,9 +84,11 @@ export function namingDenied(error: EngineError, needs: () => readonly Need[]): 
   const choices = [
     ...targets.slice(0, TARGETS_MAX),
     ...(more > 0 ? [`${more} more`] : []),
-    ...(hasLease ? ["another key of its lease"] : []),
+    ...(hasLease ? ["another key attached to the lease"] : []),
   ];
-  return new EngineError("PERMISSION_DENIED", `no role of the user allows to ${access} ${choices.join(", or ")}`, { access });
+  return new EngineError("PERMISSION_DENIED", `permission denied: user has no ${access} access to ${choices.join(", or ")}`, {
+    access,
+  });
 }
 
 /** Adds the user or role name to an error, since members omit it from rejections. */
@@ -119,7 +120,8 @@ function refused(reason: string): EngineError {
 }
 
 function denied(access: "read" | "write" | "admin", target: string | undefined): EngineError {
-  if (access === "admin") return new EngineError("PERMISSION_DENIED", 'the call needs the role "root"', { access });
-  const message = `no role of the user allows to ${access} ${target ?? "all keys of this call, and those of its lease"}`;
+  if (access === "admin")
+    return new EngineError("PERMISSION_DENIED", 'permission denied: this call requires the "root" role', { access });
+  const message = `permission denied: user has no ${access} access to ${target ?? "a key of this call or of its lease"}`;
   return new EngineError("PERMISSION_DENIED", message, target === undefined ? { access } : { access, target });
 }

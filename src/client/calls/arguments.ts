@@ -25,17 +25,18 @@ const valueScratch = Buffer.allocUnsafeSlow(4096);
 export function toBytes(value: string | Uint8Array, argument: string): Uint8Array {
   if (typeof value === "string") {
     if (!(value as string & { isWellFormed(): boolean }).isWellFormed())
-      throw invalidArgument(argument, "text with a lone surrogate has no UTF-8 form");
+      throw invalidArgument(argument, "string contains a lone surrogate and cannot be encoded as UTF-8");
     return Buffer.from(value, "utf8");
   }
   // Accepts a Uint8Array from another realm, but not a lookalike object.
-  if (!types.isUint8Array(value)) throw invalidArgument(argument, `it must be text or bytes, not ${describeValue(value)}`);
+  if (!types.isUint8Array(value))
+    throw invalidArgument(argument, `must be a string or a Uint8Array, got ${describeValue(value)}`);
   const prototype: unknown = Object.getPrototypeOf(value);
   const isPlain = (prototype === Uint8Array.prototype || prototype === Buffer.prototype) && !Object.hasOwn(value, "length");
   // A subclass may override properties, so use only its bytes.
   const bytes = isPlain ? value : new Uint8Array(value as Uint8Array);
   if (bytes.byteLength === 0 && isDetached(value))
-    throw invalidArgument(argument, "its buffer was transferred away: it has no bytes any more");
+    throw invalidArgument(argument, "buffer is detached because it was transferred");
   return bytes;
 }
 
@@ -55,7 +56,7 @@ function isDetached(bytes: Uint8Array): boolean {
 function toTransientBytes(value: string | Uint8Array, argument: string, scratch: Buffer): Uint8Array {
   if (typeof value !== "string" || value.length * 3 > scratch.byteLength) return toBytes(value, argument);
   if (!(value as string & { isWellFormed(): boolean }).isWellFormed())
-    throw invalidArgument(argument, "text with a lone surrogate has no UTF-8 form");
+    throw invalidArgument(argument, "string contains a lone surrogate and cannot be encoded as UTF-8");
   return scratch.subarray(0, scratch.write(value, 0, "utf8"));
 }
 
@@ -86,7 +87,7 @@ export function toKey(key: Key): Uint8Array {
   // without encoding it.
   const bytes = typeof key === "string" && key.length > KEY_BYTES_MAX ? undefined : toTransientBytes(key, "key", keyScratch);
   if (bytes === undefined || bytes.byteLength === 0 || bytes.byteLength > KEY_BYTES_MAX)
-    throw invalidArgument("key", `a key has 1 to ${KEY_BYTES_MAX} bytes`);
+    throw invalidArgument("key", `must be 1 to ${KEY_BYTES_MAX} bytes`);
   return bytes;
 }
 
@@ -100,7 +101,7 @@ export function leaseIdOf(lease: LeaseId | Lease | undefined): string | undefine
   if (canonical === undefined)
     throw invalidArgument(
       "lease",
-      `it must be a lease or its id, which has 1 to 16 lower-case hex digits, not all zero, and not ${describeValue(id)}`,
+      `must be a lease or a non-zero lease ID of 1 to 16 lowercase hex digits, got ${describeValue(id)}`,
     );
   return canonical;
 }
@@ -108,29 +109,31 @@ export function leaseIdOf(lease: LeaseId | Lease | undefined): string | undefine
 /** Converts a range to an interval. Only `all: true` selects the whole keyspace. */
 export function toInterval(range: KeyRange): KeyInterval {
   if (typeof range !== "object" || range === null)
-    throw invalidArgument("range", `it must be { prefix }, { start, end? } or { all: true }, not ${describeValue(range)}`);
+    throw invalidArgument("range", `must be { prefix }, { start, end? } or { all: true }, got ${describeValue(range)}`);
   const given = range as { prefix?: Key; start?: Key; end?: Key; all?: boolean };
   const has = (name: string): boolean => Object.hasOwn(given, name);
   for (const name of Object.keys(given)) {
     if (!["prefix", "start", "end", "all"].includes(name)) throw invalidArgument("range", `unknown property ${name}`);
   }
   if (Number(has("prefix")) + Number(has("start")) + Number(has("all")) !== 1) {
-    throw invalidArgument("range", "it must have exactly one of prefix, start and all; everything is { all: true }");
+    throw invalidArgument("range", "must have exactly one of prefix, start and all; use { all: true } to select all keys");
   }
   if (has("all")) {
-    if (given.all !== true || has("end")) throw invalidArgument("range", "all must be true, and stand alone");
+    if (given.all !== true || has("end"))
+      throw invalidArgument("range", "all must be true and cannot be combined with other properties");
     return { start: EMPTY, end: undefined };
   }
   if (has("prefix")) {
-    if (given.prefix === undefined) throw invalidArgument("prefix", "it is undefined; everything is { all: true }");
-    if (has("end")) throw invalidArgument("range", "a prefix has no end");
+    if (given.prefix === undefined)
+      throw invalidArgument("prefix", "must not be undefined; use { all: true } to select all keys");
+    if (has("end")) throw invalidArgument("range", "prefix cannot be combined with end");
     const start = new Uint8Array(toBytes(given.prefix, "prefix"));
-    if (start.byteLength === 0) throw invalidArgument("prefix", "it is empty; everything is { all: true }");
+    if (start.byteLength === 0) throw invalidArgument("prefix", "must not be empty; use { all: true } to select all keys");
     return { start, end: prefixEnd(start) };
   }
-  if (given.start === undefined) throw invalidArgument("start", "it is undefined; everything is { all: true }");
+  if (given.start === undefined) throw invalidArgument("start", "must not be undefined; use { all: true } to select all keys");
   if (has("end") && given.end === undefined)
-    throw invalidArgument("end", "it is undefined; leave it out for a range to the last key");
+    throw invalidArgument("end", "must not be undefined; omit it for an open-ended range");
   const start = new Uint8Array(toBytes(given.start, "start"));
   return { start, end: given.end === undefined ? undefined : new Uint8Array(toBytes(given.end, "end")) };
 }
@@ -145,5 +148,5 @@ export function namingKey<E>(error: E, key: Key): E | EngineError {
   const id = typeof key === "string" ? key : Buffer.from(key).toString("hex");
   if (EngineError.is(error, "INVALID_VALUE")) return invalidValue(id, error.details.issues);
   if (!EngineError.is(error, "NOT_FOUND") || error.details.what !== "key") return error;
-  return new EngineError("NOT_FOUND", `there is no key ${id} of which anything could be kept`, { what: "key", id });
+  return new EngineError("NOT_FOUND", `key ${id} not found, so its value or lease cannot be kept`, { what: "key", id });
 }

@@ -81,10 +81,7 @@ export class EngineContext<Sender extends CallSender = Calls> {
     const { settings } = this;
     checkChoice(consistency, "consistency", ["linearizable", "lease", "eventual"]);
     if (consistency !== undefined && consistency !== settings.consistency && !settings.allowConsistencyOverride) {
-      throw invalidArgument(
-        "consistency",
-        `this engine answers every read as "${settings.consistency}" (allowConsistencyOverride is false)`,
-      );
+      throw invalidArgument("consistency", `cannot override "${settings.consistency}" because allowConsistencyOverride is false`);
     }
     checkNumber(revision, "revision", { min: 1 });
     checkNumber(minRevision, "minRevision", { min: 0 });
@@ -187,7 +184,7 @@ export function aborted(signal: AbortSignal, mayHaveApplied: boolean): EngineErr
   const reason: unknown = signal.reason;
   return new EngineError(
     "ABORTED",
-    mayHaveApplied ? "aborted by its signal: the write may have been applied" : "aborted by its signal",
+    mayHaveApplied ? "operation was aborted; the write may have been applied" : "operation was aborted",
     { reason },
     { mayHaveApplied, cause: reason },
   );

@@ -70,7 +70,7 @@ export abstract class CallSender {
     revision: number,
     options: Freshness,
   ): { readonly call: CallId; readonly answers: Promise<readonly (UnpackedKv | undefined)[]> } {
-    if (keys.length > READS_MAX) throw invalidArgument("keys", `at most ${READS_MAX} keys can be read as of one revision`);
+    if (keys.length > READS_MAX) throw invalidArgument("keys", `cannot read more than ${READS_MAX} keys at one revision`);
     const batch = new ReadBatch();
     for (const key of keys) batch.get(key);
     const { call, reply } = this.ask<"read">(options.timeoutMs, (id) => {

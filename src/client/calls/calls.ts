@@ -339,7 +339,7 @@ export class Calls extends CallSender {
     if (this.#refusal !== undefined) throw copyOf(this.#refusal);
     const { pendingCallsMax } = this.#options;
     if (this.#pending >= pendingCallsMax + reserve) {
-      throw new EngineError("OVERLOADED", `${pendingCallsMax} calls are waiting for answers already`, {
+      throw new EngineError("OVERLOADED", `too many pending calls (limit ${pendingCallsMax})`, {
         limit: "pendingCallsMax",
         max: pendingCallsMax,
         retryAfterMs: RETRY_AFTER_CALLS_MS,
@@ -394,8 +394,8 @@ export class Calls extends CallSender {
           const waiter = waiters[at]!;
           if (!reader.next())
             waiter.reject(
-              new EngineError("INTERNAL", "a command was not understood by the members", {
-                invariant: "every command of a batch has a result",
+              new EngineError("INTERNAL", "cluster returned no result for the command", {
+                invariant: "every command in a batch has a result",
               }),
             );
           else if (reader.refusal !== undefined) waiter.reject(refusalError(reader.refusal));
@@ -533,7 +533,7 @@ export class Calls extends CallSender {
       call.fail(
         new EngineError(
           "TIMEOUT",
-          `the node did not answer within ${timeoutMs} ms`,
+          `node did not respond within ${timeoutMs} ms`,
           { timeoutMs, waitedFor: "queue" },
           { mayHaveApplied: isWrite },
         ),
@@ -572,8 +572,8 @@ export function copyOf(error: EngineError): EngineError {
 function notTaken(cause: unknown, mayHaveApplied: boolean): EngineError {
   return new EngineError(
     "INTERNAL",
-    "an answer came, and could not be taken",
-    { invariant: "answers can be taken" },
+    "failed to read the response",
+    { invariant: "responses are readable" },
     { mayHaveApplied, cause },
   );
 }

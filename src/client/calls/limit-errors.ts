@@ -21,23 +21,23 @@ export function limitError({
   const { who, named } = describeSubject(of);
   if (code === "operationsLimit") {
     const details = { limit: "operationsPerSecondMax", max, retryAfterMs: Math.max(1, used), ...named };
-    return new EngineError("OVERLOADED", `${who} has used up its ${max} operations per second`, details);
+    return new EngineError("OVERLOADED", `${who} exceeded its rate limit of ${max} operations per second`, details);
   }
-  const message = `${who} has ${used} of its ${max} ${code === "keysLimit" ? "keys" : "bytes"}, and this write would exceed them`;
+  const message = `write would exceed the quota of ${who}: ${used} of ${max} ${code === "keysLimit" ? "keys" : "bytes"} used`;
   return new EngineError("NO_SPACE", message, { of: code === "keysLimit" ? "keys" : "quota", used, max, ...named });
 }
 
 export function watchLimitError(of: LimitSubject, max: number): EngineError {
   const { who, named } = describeSubject(of);
   const details = { limit: "watchesMax", max, retryAfterMs: WATCH_RETRY_MS, ...named };
-  return new EngineError("OVERLOADED", `${who} already has ${max} watches on this member`, details);
+  return new EngineError("OVERLOADED", `${who} reached its limit of ${max} watches on this member`, details);
 }
 
 function describeSubject(of: LimitSubject | undefined): { readonly who: string; readonly named: LimitSubject | undefined } {
-  if (of === undefined) return { who: "a user or a prefix", named: undefined };
-  if ("user" in of) return { who: `the user "${of.user}"`, named: of };
+  if (of === undefined) return { who: "a user or prefix", named: undefined };
+  if ("user" in of) return { who: `user "${of.user}"`, named: of };
   const prefix = describeKeys(bytesOfMapKey(of.prefix));
-  return { who: `the prefix "${prefix}"`, named: { prefix } };
+  return { who: `prefix "${prefix}"`, named: { prefix } };
 }
 
 /** Returns users first, then prefixes, each sorted. */

@@ -117,19 +117,19 @@ function settle(message: FromNode, waiters: readonly OpaqueWaiter[]): void {
 }
 
 function lost(): EngineError {
-  return new EngineError("INTERNAL", "a command of a batch has no answer", {
-    invariant: "every command of a batch has an answer",
+  return new EngineError("INTERNAL", "state machine returned no result for the command", {
+    invariant: "every command in a batch has a result",
   });
 }
 
 function refused(text: Uint8Array): EngineError {
-  const reason = `the state machine threw: ${new TextDecoder().decode(text)}`;
+  const reason = `state machine threw an error: ${new TextDecoder().decode(text)}`;
   return new EngineError("INVALID_ARGUMENT", `query: ${reason}`, { argument: "query", reason });
 }
 
 /** Creates the error for an oversized response. For a command, it means the command was still applied. */
 function tooMuch(isWrite: boolean): EngineError {
   const max = OPAQUE_ANSWERS_BYTES_MAX;
-  const message = `the answers of this batch exceed ${max} bytes${isWrite ? ": the command was applied, its answer is left out" : ""}`;
+  const message = `batch results exceed ${max} bytes${isWrite ? ": the command was applied, but its result was omitted" : ""}`;
   return new EngineError("OVERLOADED", message, { limit: "answerBytes", max, retryAfterMs: 0 }, { mayHaveApplied: isWrite });
 }

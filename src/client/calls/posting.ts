@@ -24,8 +24,8 @@ export function postOrFail(
     }
     const [message] = messages;
     if (message === undefined || !("call" in message)) return;
-    const failure = new EngineError("INTERNAL", `the node could not be sent a call: ${error.message}`, {
-      invariant: "calls can be sent",
+    const failure = new EngineError("INTERNAL", `failed to send call to the node: ${error.message}`, {
+      invariant: "calls can be cloned",
     });
     receive({ kind: "failed", call: message.call, error: toWire(failure) });
   }

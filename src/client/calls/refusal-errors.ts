@@ -25,15 +25,11 @@ export function answerTooLong(outcome: string, max: number, hasWritten = true): 
 
 /** Creates the error for reads whose combined results exceed the response size limit. */
 export function tooMuch(): EngineError {
-  return new EngineError(
-    "OVERLOADED",
-    "the answers of this batch exceed what one may hold: read fewer or smaller values at a time",
-    {
-      limit: "answerBytes",
-      max: ANSWER_BYTES_MAX,
-      retryAfterMs: 0,
-    },
-  );
+  return new EngineError("OVERLOADED", "response is too large: read fewer or smaller values at a time", {
+    limit: "answerBytes",
+    max: ANSWER_BYTES_MAX,
+    retryAfterMs: 0,
+  });
 }
 
 /**
@@ -45,21 +41,24 @@ export function refusalError(refusal: Refusal): EngineError {
   if (isAccountRefusal(code)) return accountError(code);
   switch (code) {
     case "keyBytes":
-      return invalidArgument("key", `a key has 1 to ${max} bytes`);
+      return invalidArgument("key", `must be 1 to ${max} bytes`);
     case "requestBytes":
-      return invalidArgument("value", `a request has at most ${max} bytes, key and value together (limits.requestBytesMax)`);
+      return invalidArgument(
+        "value",
+        `request is too large: key and value together must be at most ${max} bytes (limits.requestBytesMax)`,
+      );
     case "ttlMs":
-      return invalidArgument("ttlMs", `it must be an integer from 1 to ${max}`);
+      return invalidArgument("ttlMs", `must be an integer from 1 to ${max}`);
     case "leaseAndTtl":
-      return invalidArgument("ttlMs", "a key has a lease or a time to live of its own, not both");
+      return invalidArgument("ttlMs", "cannot be combined with lease");
     case "leaseId":
-      return invalidArgument("lease", "it must have 1 to 16 lower-case hex digits, not all zero");
+      return invalidArgument("lease", "must be a non-zero lease ID of 1 to 16 lowercase hex digits");
     case "leaseNotFound":
-      return new EngineError("NOT_FOUND", `there is no lease ${lease}`, { what: "lease", id: lease ?? "" });
+      return new EngineError("NOT_FOUND", `lease ${lease} not found`, { what: "lease", id: lease ?? "" });
     case "leaseExists":
-      return new EngineError("ALREADY_EXISTS", `there is a lease ${lease} already`, { what: "lease", id: lease ?? "" });
+      return new EngineError("ALREADY_EXISTS", `lease ${lease} already exists`, { what: "lease", id: lease ?? "" });
     case "leasesMax":
-      return new EngineError("OVERLOADED", `there are ${max} leases already`, {
+      return new EngineError("OVERLOADED", `too many leases (limit ${max})`, {
         limit: "leasesMax",
         max,
         retryAfterMs: RETRY_AFTER_RESOURCE_MS,
@@ -69,9 +68,9 @@ export function refusalError(refusal: Refusal): EngineError {
     case "userSessionsMax":
       return userQuotaError("sessions", max);
     case "keysMax":
-      return new EngineError("NO_SPACE", `there are ${max} keys already: delete some first`, { of: "keys", used: max, max });
+      return new EngineError("NO_SPACE", `key limit of ${max} reached: delete some keys first`, { of: "keys", used: max, max });
     case "dataBytesMax":
-      return new EngineError("NO_SPACE", `keys and values would take more than ${max} bytes: delete some first`, {
+      return new EngineError("NO_SPACE", `write would exceed the storage quota of ${max} bytes: delete some keys first`, {
         of: "quota",
         used: max,
         max,
@@ -79,7 +78,7 @@ export function refusalError(refusal: Refusal): EngineError {
     case "keptBytes":
       return new EngineError(
         "OVERLOADED",
-        `writes of one moment keep values of more than ${max} bytes together: write fewer at a time`,
+        `concurrent writes retain more than ${max} bytes of existing values: send fewer at a time`,
         {
           limit: "keptBytes",
           max,
@@ -87,25 +86,27 @@ export function refusalError(refusal: Refusal): EngineError {
         },
       );
     case "keyNotFound":
-      return new EngineError("NOT_FOUND", "there is no such key: nothing can be kept of it", { what: "key", id: "" });
+      return new EngineError("NOT_FOUND", "key not found, so its value or lease cannot be kept", { what: "key", id: "" });
     case "notCounter":
-      return invalidValue("", [{ message: "a counter is a whole number in decimal text, with at most 16 digits" }]);
+      return invalidValue("", [{ message: "a counter must be a decimal integer of at most 16 digits" }]);
     case "counterRange":
-      return invalidValue("", [{ message: `a counter stays between ${Number.MIN_SAFE_INTEGER} and ${Number.MAX_SAFE_INTEGER}` }]);
+      return invalidValue("", [
+        { message: `a counter must stay between ${Number.MIN_SAFE_INTEGER} and ${Number.MAX_SAFE_INTEGER}` },
+      ]);
     case "txnOps":
       return invalidArgument(
         "txn",
-        `a transaction has at most ${max} comparisons, and as many operations in a branch (limits.txnOpsMax)`,
+        `too many operations: at most ${max} comparisons and as many operations per branch are allowed (limits.txnOpsMax)`,
       );
     case "txnKeys":
       return invalidArgument(
         "txn",
-        `a transaction that writes looks at no more than about ${max} keys: read such ranges outside of it`,
+        `a write transaction may examine at most about ${max} keys: read large ranges outside the transaction`,
       );
     case "txnDepth":
-      return invalidArgument("txn", `transactions are nested at most ${max} deep`);
+      return invalidArgument("txn", `transactions can be nested at most ${max} levels deep`);
     case "duplicateKey":
-      return invalidArgument("txn", "a key is written twice: a transaction writes each key at most once");
+      return invalidArgument("txn", "duplicate key: a transaction may write each key only once");
     case "quotaFull":
       return noSpace("quota", refusal.used ?? max, max);
     case "keysFull":
@@ -119,7 +120,7 @@ export function refusalError(refusal: Refusal): EngineError {
     case "compacted":
       return compacted(max);
     case "future":
-      return new EngineError("FUTURE_REVISION", `the revision has not been reached: the data is at ${max}`, {
+      return new EngineError("FUTURE_REVISION", `requested revision is a future revision: the current revision is ${max}`, {
         currentRevision: max,
       });
     case "sessionGone":
@@ -129,11 +130,11 @@ export function refusalError(refusal: Refusal): EngineError {
     case "sessionSlotsMax":
       return sessionError(code, max);
     case "malformed":
-      return new EngineError("UNSUPPORTED", "the members refuse the command as malformed", { feature: code, server: "member" });
+      return new EngineError("UNSUPPORTED", "cluster rejected the command as malformed", { feature: code, server: "member" });
     case "unsupported":
       return new EngineError(
         "UNSUPPORTED",
-        "the cluster does not know the command yet: update all members and finish the upgrade (cluster.finishUpgrade)",
+        "cluster does not support this command yet: upgrade all members, then call cluster.finishUpgrade",
         { feature: code, server: "member" },
       );
   }
@@ -141,5 +142,9 @@ export function refusalError(refusal: Refusal): EngineError {
 
 /** `compactRevision` is the oldest readable revision. */
 export function compacted(compactRevision: number): EngineError {
-  return new EngineError("COMPACTED", `the revision is gone: history begins at ${compactRevision}`, { compactRevision });
+  return new EngineError(
+    "COMPACTED",
+    `requested revision has been compacted: the oldest available revision is ${compactRevision}`,
+    { compactRevision },
+  );
 }

@@ -9,19 +9,22 @@ export function sessionError(
 ): EngineError {
   switch (code) {
     case "sessionGone":
-      return unsettled(code, "the session of this write has ended: it is not applied now, but may have been before");
+      return unsettled(code, "session expired: this attempt of the write was not applied, but an earlier one may have been");
     case "sessionWindow":
-      return unsettled(code, "the write is outside of its session's window: it is not applied now, but may have been before");
+      return unsettled(
+        code,
+        "write is outside its session's deduplication window: this attempt was not applied, but an earlier one may have been",
+      );
     case "answerNotKept":
       return new EngineError(
         "OVERLOADED",
-        `the write was applied at revision ${max}, but its answer was too large to be kept`,
+        `write was applied at revision ${max}, but its result was too large to retain`,
         { limit: "answerBytes", max: ANSWER_BYTES_KEPT_MAX, retryAfterMs: 0 },
         { mayHaveApplied: true },
       );
     case "sessionsMax":
     case "sessionSlotsMax":
-      return new EngineError("OVERLOADED", `the sessions there are have used up ${code}, ${max}`, {
+      return new EngineError("OVERLOADED", `session table is full (${code} is ${max})`, {
         limit: code,
         max,
         retryAfterMs: RETRY_AFTER_RESOURCE_MS,

@@ -39,14 +39,14 @@ const KNOWN_OPS: Readonly<Record<string, ReadonlySet<string>>> = {
   txn: new Set(["txn"]),
 };
 const KINDS = ["put", "get", "delete", "range", "txn", "increment"];
-const ONE_KIND = "it must have exactly one of get, range, put, increment, delete and txn";
+const ONE_KIND = "must have exactly one of get, range, put, increment, delete and txn";
 const MATCHES: Readonly<Record<string, CompareResult>> = { not: "not", lessThan: "less", greaterThan: "greater" };
 
 /** Throws INVALID_ARGUMENT. */
 export function toTxnCommand(given: unknown, depth = 1): TxnCommand {
-  if (depth > TXN_DEPTH_MAX) throw invalidArgument("txn", `transactions are nested at most ${TXN_DEPTH_MAX} deep`);
+  if (depth > TXN_DEPTH_MAX) throw invalidArgument("txn", `transactions can be nested at most ${TXN_DEPTH_MAX} levels deep`);
   if (typeof given !== "object" || given === null)
-    throw invalidArgument("txn", `it must be { compare, success, failure }, not ${describeValue(given)}`);
+    throw invalidArgument("txn", `must be { compare, success, failure }, got ${describeValue(given)}`);
   checkOptions(given, KNOWN_TXN, "txn");
   const { compare, success, failure } = given as { compare?: unknown; success?: unknown; failure?: unknown };
   const into: TxnCompare[] = [];
@@ -60,7 +60,7 @@ export function toTxnCommand(given: unknown, depth = 1): TxnCommand {
 
 function listOf(given: unknown, argument: string): readonly unknown[] {
   if (given === undefined) return [];
-  if (!Array.isArray(given)) throw invalidArgument(argument, `it must be an array, not ${describeValue(given)}`);
+  if (!Array.isArray(given)) throw invalidArgument(argument, `must be an array, got ${describeValue(given)}`);
   return given as unknown[];
 }
 
@@ -74,37 +74,35 @@ function toOps(given: unknown, argument: string, depth: number): readonly TxnCom
 
 /** Like toKey(), but avoids its scratch buffer, which the next key would overwrite. */
 function toOwnKey(key: unknown): Uint8Array {
-  if (typeof key === "string" && key.length > KEY_BYTES_MAX)
-    throw invalidArgument("key", `a key has 1 to ${KEY_BYTES_MAX} bytes`);
+  if (typeof key === "string" && key.length > KEY_BYTES_MAX) throw invalidArgument("key", `must be 1 to ${KEY_BYTES_MAX} bytes`);
   const bytes = toBytes(key as Key, "key");
   if (bytes.byteLength === 0 || bytes.byteLength > KEY_BYTES_MAX)
-    throw invalidArgument("key", `a key has 1 to ${KEY_BYTES_MAX} bytes`);
+    throw invalidArgument("key", `must be 1 to ${KEY_BYTES_MAX} bytes`);
   return bytes;
 }
 
 function addCompare(given: unknown, into: TxnCompare[]): void {
   if (typeof given !== "object" || given === null)
-    throw invalidArgument("compare", `it must be an object, not ${describeValue(given)}`);
+    throw invalidArgument("compare", `must be an object, got ${describeValue(given)}`);
   const compare = given as Record<string, unknown>;
   const ofKey = Object.hasOwn(compare, "key");
-  if (ofKey === Object.hasOwn(compare, "range")) throw invalidArgument("compare", "either key or range says what is compared");
+  if (ofKey === Object.hasOwn(compare, "range")) throw invalidArgument("compare", "must have exactly one of key and range");
   const where: Uint8Array | KeyInterval = ofKey ? toOwnKey(compare["key"]) : toInterval(compare["range"] as KeyRange);
   const before = into.length;
   for (const field of Object.keys(compare)) {
     if (field === "key" || field === "range") continue;
     if (!COMPARED.has(field))
-      throw invalidArgument("compare", `unknown option ${field}; known are key, range, ${[...COMPARED].join(", ")}`);
+      throw invalidArgument("compare", `unknown option ${field}; valid options are key, range, ${[...COMPARED].join(", ")}`);
     const wanted = compare[field];
     // An accidentally omitted comparison would always succeed.
-    if (wanted === undefined) throw invalidArgument(`compare.${field}`, "it is undefined: leave it out, or say what it must be");
+    if (wanted === undefined) throw invalidArgument(`compare.${field}`, "must not be undefined; omit it or provide a value");
     into.push(field === "exists" ? existence(where, wanted) : comparison(where, field as CompareTarget, wanted));
   }
-  if (into.length === before) throw invalidArgument("compare", `it must have one of ${[...COMPARED].join(", ")}`);
+  if (into.length === before) throw invalidArgument("compare", `must have at least one of ${[...COMPARED].join(", ")}`);
 }
 
 function existence(where: Uint8Array | KeyInterval, wanted: unknown): TxnCompare {
-  if (typeof wanted !== "boolean")
-    throw invalidArgument("compare.exists", `it must be true or false, not ${describeValue(wanted)}`);
+  if (typeof wanted !== "boolean") throw invalidArgument("compare.exists", `must be a boolean, got ${describeValue(wanted)}`);
   return { where, target: "version", result: wanted ? "greater" : "equal", number: 0, value: NOTHING, lease: undefined };
 }
 
@@ -114,7 +112,7 @@ function comparison(where: Uint8Array | KeyInterval, target: CompareTarget, want
     return { where, target, result, number: 0, value: toBytes(operand as Value, "compare.value"), lease: undefined };
   if (target === "lease") return { where, target, result, number: 0, value: NOTHING, lease: comparedLease(operand) };
   if (!Number.isSafeInteger(operand))
-    throw invalidArgument(`compare.${target}`, `it must be an integer, not ${describeValue(operand)}`);
+    throw invalidArgument(`compare.${target}`, `must be an integer, got ${describeValue(operand)}`);
   return { where, target, result, number: operand as number, value: NOTHING, lease: undefined };
 }
 
@@ -123,7 +121,7 @@ function matchOf(target: CompareTarget, wanted: unknown): { readonly result: Com
   const names = Object.keys(wanted);
   const result = names.length === 1 ? MATCHES[names[0]!] : undefined;
   if (result === undefined)
-    throw invalidArgument(`compare.${target}`, "it must be a value, { not }, { lessThan } or { greaterThan }");
+    throw invalidArgument(`compare.${target}`, "must be a value, { not }, { lessThan } or { greaterThan }");
   return { result, operand: (wanted as Record<string, unknown>)[names[0]!] };
 }
 
@@ -132,16 +130,12 @@ function comparedLease(operand: unknown): string | undefined {
   if (typeof operand === "string" && /^0{1,16}$/.test(operand)) return undefined;
   const lease = typeof operand === "string" ? canonicalLease(operand) : undefined;
   if (lease === undefined)
-    throw invalidArgument(
-      "compare.lease",
-      `it must be the id of a lease, which has 1 to 16 lower-case hex digits, not ${describeValue(operand)}`,
-    );
+    throw invalidArgument("compare.lease", `must be a lease ID of 1 to 16 lowercase hex digits, got ${describeValue(operand)}`);
   return lease;
 }
 
 function toOp(given: unknown, depth: number): TxnCommandOp {
-  if (typeof given !== "object" || given === null)
-    throw invalidArgument("op", `it must be an object, not ${describeValue(given)}`);
+  if (typeof given !== "object" || given === null) throw invalidArgument("op", `must be an object, got ${describeValue(given)}`);
   const op = given as Record<string, unknown>;
   let kind: string | undefined;
   for (const one of KINDS) {
@@ -198,7 +192,7 @@ function toIncrement(op: Readonly<Record<string, unknown>>): TxnCommandOp {
 
 function toPut(op: Readonly<Record<string, unknown>>): TxnCommandOp {
   const ignoreValue = flagOf(op, "ignoreValue");
-  if (ignoreValue === Object.hasOwn(op, "value")) throw invalidArgument("put", "a put has a value, or ignoreValue: true");
+  if (ignoreValue === Object.hasOwn(op, "value")) throw invalidArgument("put", "must have either a value or ignoreValue: true");
   return {
     kind: "put",
     key: toOwnKey(op["put"]),

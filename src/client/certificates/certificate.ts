@@ -96,16 +96,16 @@ export function checkCertificate(texts: CertificateTexts, source: CertificateSou
   const isKnown = authorities.some(({ fingerprint256 }) => fingerprint256 === root.fingerprint256) && isSelfSigned(root);
   const beginsAtMs = Math.max(...chain.map(({ validFrom }) => Date.parse(validFrom)));
   const expiresAtMs = Math.min(...chain.map(({ validTo }) => Date.parse(validTo)));
-  if (!Number.isFinite(beginsAtMs + expiresAtMs)) throw invalidArgument(`${option}.cert`, "its dates cannot be read");
+  if (!Number.isFinite(beginsAtMs + expiresAtMs)) throw invalidArgument(`${option}.cert`, "cannot parse the validity period");
   return {
     ...texts,
     beginsAtMs,
     expiresAtMs,
     revoked,
     refusals: [
-      ...(isOfOwnAuthority && !isKnown ? [`no authority in ${option}.ca has signed it`] : []),
-      ...uses.filter((use) => !isFor(leaf!, use)).map((use) => `it was not made for ${use}s`),
-      ...(host === undefined || isNamed(leaf!, host) ? [] : [`it does not name ${host}`]),
+      ...(isOfOwnAuthority && !isKnown ? [`certificate is not signed by a CA in ${option}.ca`] : []),
+      ...uses.filter((use) => !isFor(leaf!, use)).map((use) => `certificate is not valid for ${use} authentication`),
+      ...(host === undefined || isNamed(leaf!, host) ? [] : [`certificate is not valid for host ${host}`]),
     ],
   };
 }
@@ -114,8 +114,8 @@ export function checkCertificate(texts: CertificateTexts, source: CertificateSou
 export function refusalsAt({ beginsAtMs, expiresAtMs, refusals }: Certificate, wallMs: number): readonly string[] {
   return [
     ...refusals,
-    ...(wallMs < beginsAtMs ? ["it is not valid yet"] : []),
-    ...(wallMs >= expiresAtMs ? ["it has expired"] : []),
+    ...(wallMs < beginsAtMs ? ["certificate is not yet valid"] : []),
+    ...(wallMs >= expiresAtMs ? ["certificate has expired"] : []),
   ];
 }
 
@@ -123,13 +123,13 @@ export function refusalsAt({ beginsAtMs, expiresAtMs, refusals }: Certificate, w
 export function certificatesOf(pem: string, argument: string): readonly X509Certificate[] {
   const blocks = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----[^-]*-----END [A-Z0-9 ]*CERTIFICATE-----/g) ?? [];
   const begun = pem.match(/-----BEGIN [A-Z0-9 ]*CERTIFICATE-----/g)?.length ?? 0;
-  if (begun === 0) throw invalidArgument(argument, "there is no certificate in it");
-  if (blocks.length < begun) throw invalidArgument(argument, "a certificate in it is cut off");
+  if (begun === 0) throw invalidArgument(argument, "no certificate found");
+  if (blocks.length < begun) throw invalidArgument(argument, "certificate is truncated");
   return blocks.map((block, i) => {
     try {
       return new X509Certificate(block);
     } catch (cause) {
-      throw invalidArgument(argument, `certificate ${i + 1} in it cannot be read: ${messageOf(cause)}`);
+      throw invalidArgument(argument, `cannot parse certificate ${i + 1}: ${messageOf(cause)}`);
     }
   });
 }
@@ -139,9 +139,9 @@ function checkKey(leaf: X509Certificate, key: string, option: string): void {
   try {
     fits = leaf.checkPrivateKey(createPrivateKey(key));
   } catch (cause) {
-    throw invalidArgument(`${option}.key`, `it cannot be read: ${messageOf(cause)}`);
+    throw invalidArgument(`${option}.key`, `cannot parse private key: ${messageOf(cause)}`);
   }
-  if (!fits) throw invalidArgument(`${option}.key`, "it does not belong to the certificate");
+  if (!fits) throw invalidArgument(`${option}.key`, "private key does not match the certificate");
 }
 
 /**

@@ -82,10 +82,10 @@ test(
     isOver = true;
     await writing;
 
-    assert.equal((await engines[0]!.waitReady()).term, term, "the leader led on");
+    assert.equal((await engines[0]!.waitReady()).term, term, "the leader has not changed");
     assert.ok(written > 100, `${written} writes`);
     for (const [i, engine] of engines.entries()) {
-      assert.equal(await engine.count({ prefix: "k" }), written, `${NAMES[i]} has all that was acknowledged`);
+      assert.equal(await engine.count({ prefix: "k" }), written, `${NAMES[i]} has every acknowledged write`);
       const { certificates } = await engine.maintenance.status();
       assert.deepEqual(
         certificates.map(({ use, warning }) => ({ use, warning })),

@@ -68,7 +68,7 @@ export class Certificates {
         this.#reread(watched);
       } catch (error) {
         const reason = messageOf(error);
-        this.#options.log("error", "certificates stay as they were", { use: watched.use, reason });
+        this.#options.log("error", "failed to reload certificates; keeping the current ones", { use: watched.use, reason });
       }
     }
     return this.#watched.size;
@@ -108,7 +108,7 @@ export class Certificates {
 
   #logRenewed(watched: WatchedCertificate): void {
     const { use, expiresAtMs } = watched.status(this.#options.clock.wallNow());
-    this.#options.log("info", "certificates were reread", { use, expires: new Date(expiresAtMs).toISOString() });
+    this.#options.log("info", "reloaded certificates", { use, expires: new Date(expiresAtMs).toISOString() });
   }
 
   /** Reports any changes to the node and the log. */

@@ -107,7 +107,7 @@ export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertific
     optional = false,
   } = tls;
   if (serverName !== undefined && (typeof serverName !== "string" || serverName === ""))
-    throw invalidArgument("peer.tls.serverName", `it must be a host name, not ${describeValue(serverName)}`);
+    throw invalidArgument("peer.tls.serverName", `must be a host name, got ${describeValue(serverName)}`);
   checkFlag(rejectUnauthorized, "peer.tls.rejectUnauthorized");
   checkCertNames(certNames, "peer.tls.certNames");
   checkCertNames(certHosts, "peer.tls.certHosts");
@@ -116,7 +116,7 @@ export function readLinkCertificate(tls: TlsOptions, host: string): LinkCertific
   if ((optional || !rejectUnauthorized) && (crl ?? certNames ?? certHosts ?? certUris) !== undefined)
     throw invalidArgument(
       optional ? "peer.tls.optional" : "peer.tls.rejectUnauthorized",
-      `${optional} lets everybody in: crl, certNames, certHosts and certUris would change nothing`,
+      `${optional} admits any peer, so it cannot be combined with crl, certNames, certHosts or certUris`,
     );
   const source: CertificateSource = {
     option: "peer.tls",
@@ -164,7 +164,7 @@ function readClient(
 export function checkCertNames(names: readonly string[] | undefined, argument: string): void {
   if (names === undefined) return;
   if (!Array.isArray(names) || names.length === 0 || !names.every((name) => typeof name === "string" && name !== ""))
-    throw invalidArgument(argument, `it must be a list of names, not ${describeValue(names)}`);
+    throw invalidArgument(argument, `must be a non-empty array of names, got ${describeValue(names)}`);
 }
 
 /** Throws INVALID_ARGUMENT for anything but a list of URIs, each of which may end in "/*". */

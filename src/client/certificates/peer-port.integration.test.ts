@@ -12,11 +12,11 @@ const OTHER = certificateFor("other", "authority");
 const MEMBER = { ...certificateFor("member", "server", ONE), ca: ONE.cert };
 
 const CASES: readonly (readonly [string, Partial<PeerOptions>, string | undefined, RegExp | undefined])[] = [
-  ["clear text", {}, undefined, /checks no certificates/],
-  ["TLS that checks nothing", { tls: { ...MEMBER, rejectUnauthorized: false }, insecure: true }, undefined, /checks no/],
-  ["the authority of clients", { tls: MEMBER }, ONE.cert, /authority of clients/],
-  ["that authority and allowed names", { tls: { ...MEMBER, certNames: ["member"] } }, ONE.cert, undefined],
-  ["an authority of its own", { tls: MEMBER }, OTHER.cert, undefined],
+  ["plaintext", {}, undefined, /checks no certificates/],
+  ["TLS without verification", { tls: { ...MEMBER, rejectUnauthorized: false }, insecure: true }, undefined, /checks no/],
+  ["the client CA", { tls: MEMBER }, ONE.cert, /authority of clients/],
+  ["the client CA and allowed names", { tls: { ...MEMBER, certNames: ["member"] } }, ONE.cert, undefined],
+  ["its own CA", { tls: MEMBER }, OTHER.cert, undefined],
   ["a join key", { joinKey: "0123456789abcdef".repeat(2) }, ONE.cert, undefined],
 ];
 

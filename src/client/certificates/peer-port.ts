@@ -26,12 +26,9 @@ const ABOVE = "access to it bypasses all permissions";
 /** Returns the warning to show while auth is enabled, or undefined if the port is safe. */
 export function peerPortWarningOf(admission: PeerAdmission, authorities: AcceptedAuthorities): string | undefined {
   if (admission === "anybody")
-    return `auth is on, but the peer port checks no certificates, and ${ABOVE}. Give the members certificates or a join key`;
+    return `authentication is enabled, but the peer port does not verify certificates, and ${ABOVE}. Configure peer certificates or a join key`;
   if (admission === "authority" && areRelated(authorities))
-    return (
-      `auth is on, but the peer port trusts the authority of clients' certificates too, and ${ABOVE}. ` +
-      "Give the members an authority of their own, a join key, or allowed names (certNames, --peer-cert-allowed-cn)"
-    );
+    return `authentication is enabled, but the peer port also trusts the client CA, and ${ABOVE}. Use a separate peer CA, a join key, or allowed names (certNames, --peer-cert-allowed-cn)`;
   return undefined;
 }
 

@@ -24,7 +24,7 @@ test("a file can contain several CRLs, in PEM or DER, and all of them apply", ()
   );
   const serials = certificates.map((each) => new X509Certificate(each).serialNumber);
   assert.deepEqual([...revokedSerials(`${long}\n# more\n${short}${empty}`, ca.cert, "crl")].toSorted(), serials.toSorted());
-  assert.equal(revocationsText(Buffer.from(long!)), long, "PEM stays as it is");
+  assert.equal(revocationsText(Buffer.from(long!)), long, "PEM is returned unchanged");
   assert.deepEqual([...revokedSerials(empty!, ca.cert, "crl")], []);
 });
 

@@ -25,13 +25,13 @@ interface Value {
 export function revokedSerials(pem: string, ca: string, argument: string): ReadonlySet<string> {
   const lists = [...pem.matchAll(PEM)].map(([text, body = ""]) => ({ text, der: Buffer.from(body, "base64") }));
   if (lists.length === 0 || lists.length < (pem.match(/-----BEGIN/g)?.length ?? 0))
-    throw invalidArgument(argument, "it is no list of revoked certificates, or is cut off");
+    throw invalidArgument(argument, "not a certificate revocation list, or truncated");
   try {
     // Let the TLS library validate each CRL; the code below only extracts serial numbers.
     for (const { text } of lists) createSecureContext({ ca, crl: text });
     return new Set(lists.flatMap(({ der }) => serialsOf(der)));
   } catch (cause) {
-    throw invalidArgument(argument, `a list of revoked certificates in it cannot be read: ${(cause as Error).message}`);
+    throw invalidArgument(argument, `cannot parse certificate revocation list: ${(cause as Error).message}`);
   }
 }
 
@@ -61,7 +61,7 @@ function valuesOf(der: Buffer): readonly Value[] {
     const lengthBytes = first < 0x80 ? 0 : first - 0x80;
     const length = lengthBytes === 0 ? first : der.readUIntBE(at + 2, lengthBytes);
     const begin = at + 2 + lengthBytes;
-    if (first === 0x80 || begin + length > der.length) throw new RangeError("it is cut off");
+    if (first === 0x80 || begin + length > der.length) throw new RangeError("DER value is truncated");
     values.push({ tag, body: der.subarray(begin, begin + length) });
     at = begin + length;
   }

@@ -74,7 +74,7 @@ test("new certificate files are loaded once two consecutive polls see the same c
   files.write({ cert: next.cert });
   assert.equal(files.watched.look(Date.now()), "changed");
   files.write({ key: next.key });
-  assert.equal(files.watched.look(Date.now()), "changed", "it is another change");
+  assert.equal(files.watched.look(Date.now()), "changed", "the key is a second change");
   assert.deepEqual(files.renewed, []);
   assert.equal(files.watched.look(Date.now()), "renewed");
   assert.deepEqual(
@@ -147,7 +147,7 @@ test("a CA can be rotated in three steps, with each step's files arriving in any
   assert.equal(files.settle(), undefined);
   const next = member(after);
   files.write({ ca: after.cert });
-  assert.match(files.settle() ?? "", /no authority in peer\.tls\.ca has signed it/, "the new authority alone is too early");
+  assert.match(files.settle() ?? "", /no authority in peer\.tls\.ca has signed it/, "it is too early to trust only the new CA");
   assert.equal(files.renewed.length, 1);
   files.write(next);
   assert.equal(files.settle(), undefined);

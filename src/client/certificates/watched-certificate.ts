@@ -111,11 +111,13 @@ export class WatchedCertificate {
    */
   #warning(wallMs: number): string | undefined {
     const { beginsAtMs, expiresAtMs } = this.#current;
-    if (this.#problem !== undefined) return `new files are not taken up: ${this.#problem}`;
+    if (this.#problem !== undefined) return `failed to load new certificate files: ${this.#problem}`;
     const [refusal] = refusalsAt(this.#current, wallMs);
-    if (refusal !== undefined) return `others refuse it: ${refusal}`;
+    if (refusal !== undefined) return `connections will be rejected: ${refusal}`;
     const leftMs = expiresAtMs - wallMs;
-    return leftMs < Math.min(WARNING_MS, (expiresAtMs - beginsAtMs) * WARNING_SHARE) ? `it expires ${inTime(leftMs)}` : undefined;
+    return leftMs < Math.min(WARNING_MS, (expiresAtMs - beginsAtMs) * WARNING_SHARE)
+      ? `certificate expires ${inTime(leftMs)}`
+      : undefined;
   }
 
   #read(): CertificateTexts {
@@ -128,7 +130,7 @@ export class WatchedCertificate {
     const renewed = checkCertificate(texts, source);
     const refusals = refusalsAt(this.#current, wallMs);
     const worse = refusalsAt(renewed, wallMs).find((refusal) => !refusals.includes(refusal));
-    if (worse !== undefined) throw invalidArgument(source.option, `others would refuse the new certificate: ${worse}`);
+    if (worse !== undefined) throw invalidArgument(source.option, `new certificate would be rejected: ${worse}`);
     onRenewed(renewed);
     this.#current = renewed;
     this.#found = undefined;

@@ -41,7 +41,7 @@ export class ClusterCalls implements Cluster {
     const { peerAddress, role = "voter" } = member;
     checkAddress(peerAddress, "member.peerAddress");
     if (role !== "voter" && role !== "learner")
-      throw invalidArgument("member.role", `it must be "voter" or "learner", not ${describeValue(role)}`);
+      throw invalidArgument("member.role", `must be "voter" or "learner", got ${describeValue(role)}`);
     const id = randomId(this.#random);
     const added: Member = { id, name: "", peerAddress, clientAddresses: [], role: "learner", promotable: role === "voter" };
     const { members } = await this.#change({ what: "add", id, peerAddress, promotable: added.promotable }, options);
@@ -97,10 +97,10 @@ export class ClusterCalls implements Cluster {
 
 function checkAddress(address: unknown, argument: string): void {
   if (areDialable(address)) return;
-  throw invalidArgument(argument, `it must be "host:port", where others can reach the member, not ${describeValue(address)}`);
+  throw invalidArgument(argument, `must be a "host:port" address that peers can reach, got ${describeValue(address)}`);
 }
 
 function checkId(id: unknown, argument: string): void {
   if (isMemberId(id)) return;
-  throw invalidArgument(argument, `it must be a member's id, which has 16 lower-case hex digits, not ${describeValue(id)}`);
+  throw invalidArgument(argument, `must be a member ID of 16 lowercase hex digits, got ${describeValue(id)}`);
 }

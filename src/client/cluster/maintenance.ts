@@ -14,8 +14,8 @@ const KNOWN_HASH: ReadonlySet<string> = new Set([...CALL_OPTIONS, "revision"]);
 const NO_SPACE_ALARM = "NOSPACE";
 const CORRUPT_ALARM = "CORRUPT";
 const CURES: Readonly<Record<string, string>> = {
-  [NO_SPACE_ALARM]: "delete keys or compact history, or make room on the disk, and it clears itself",
-  [CORRUPT_ALARM]: "repair the member (cluster.repair), and it clears itself",
+  [NO_SPACE_ALARM]: "delete keys, compact history or free disk space, and the alarm clears automatically",
+  [CORRUPT_ALARM]: "repair the member (cluster.repair), and the alarm clears automatically",
 };
 
 /** One per engine. */
@@ -101,11 +101,11 @@ export class LocalMaintenance implements Maintenance {
   async disarm(alarm: string, options: CallOptions = {}): Promise<void> {
     const cure = Object.hasOwn(CURES, alarm) ? CURES[alarm] : undefined;
     if (cure === undefined)
-      throw invalidArgument("alarm", `it must be "${NO_SPACE_ALARM}" or "${CORRUPT_ALARM}", not ${describeValue(alarm)}`);
+      throw invalidArgument("alarm", `must be "${NO_SPACE_ALARM}" or "${CORRUPT_ALARM}", got ${describeValue(alarm)}`);
     const { alarms } = await this.status(options);
     if (!alarms.includes(alarm)) return;
-    const reason = `its cause lasts: ${cure}`;
-    throw new EngineError("REFUSED", `the alarm ${alarm} stands: ${reason}`, { reason });
+    const reason = `its cause persists; ${cure}`;
+    throw new EngineError("REFUSED", `cannot disarm alarm ${alarm}: ${reason}`, { reason });
   }
 }
 
@@ -113,10 +113,12 @@ function warningsOf(
   { state, members: { members } }: NodeStatus,
   { laggingLearners, peerPortWarning }: NodeInspection,
 ): readonly string[] {
-  const warnings = laggingLearners.map((name) => `the learner ${name} does not catch up`);
+  const warnings = laggingLearners.map((name) => `learner ${name} is not catching up`);
   const [voter, second] = members.filter(({ role }) => role === "voter");
   if (voter !== undefined && second === undefined && members.length > 1)
-    warnings.push(`only one disk counts, because only ${voter.name} votes. Three voters can lose one`);
+    warnings.push(
+      `durability depends on a single disk because ${voter.name} is the only voter; three voters tolerate one failure`,
+    );
   if (state.kind === "starting")
     warnings.push(`this node has not ${state.phase === "joining" ? "joined its cluster" : "caught up"} yet`);
   if (peerPortWarning !== undefined) warnings.push(peerPortWarning);

@@ -34,7 +34,7 @@ async function open(context: TestContext, port: number, options: Partial<EngineO
 
 async function until(holds: () => boolean | Promise<boolean>): Promise<void> {
   for (let tries = 0; !(await holds()); tries++) {
-    assert.ok(tries < 1_500, "it takes too long");
+    assert.ok(tries < 1_500, "timed out waiting for the condition");
     await setTimeout(20);
   }
 }
@@ -244,7 +244,7 @@ test("members that lose their disks one after another rejoin automatically with 
   }
   assert.ok(
     engines.every(({ memberId }) => !ids.includes(memberId)),
-    "an id is never used again",
+    "member IDs are never reused",
   );
 });
 
@@ -296,7 +296,7 @@ test("an added member is claimed by the first node to join from its address, and
     { ...added, id: "" },
     { id: "", name: "", peerAddress, clientAddresses: [], role: "learner", promotable: true },
   );
-  assert.deepEqual(await first.cluster.add({ peerAddress }), added, "the call can be repeated");
+  assert.deepEqual(await first.cluster.add({ peerAddress }), added, "the call is idempotent");
   const taken = { code: "REFUSED", details: { reason: `there is a member ${added.id} at ${peerAddress}` } };
   await assert.rejects(first.cluster.add({ peerAddress, role: "learner" }), taken);
   await assert.rejects(first.cluster.add({ peerAddress: `127.0.0.1:${p1}` }), { code: "REFUSED" });
@@ -357,7 +357,7 @@ test("a member that moves announces its new address, and an operator can also up
   assert.equal(
     (await b3.members()).members.find(({ name }) => name === "b")?.peerAddress,
     next,
-    "it has told this address before",
+    "the member does not announce the same address twice",
   );
 });
 
@@ -461,7 +461,7 @@ test("a guessable join key is rejected, even alongside a strong one", async (con
 });
 
 test("joining from outside loopback requires the join key", async (context) => {
-  if (outside === undefined) return context.skip("this machine has no address beside loopback");
+  if (outside === undefined) return context.skip("this machine has no non-loopback address");
   const [p1, p2, p3] = (await freePorts(3)) as [number, number, number];
   const joinKey = randomUUID();
   const peer = (port: number, key: string): EngineOptions["peer"] => ({ listen: `${outside}:${port}`, joinKey: key });

@@ -85,12 +85,11 @@ export class EngineStatus {
       if (!hasStopped) this.log("info", status.leader === undefined ? "no leader" : "leader", fields);
     }
     if (before.members.index > 0 && before.members.featureLevel < status.members.featureLevel)
-      this.log("info", "the feature level has risen", { featureLevel: status.members.featureLevel });
+      this.log("info", "raised cluster feature level", { featureLevel: status.members.featureLevel });
     if (before.members.index !== status.members.index) {
       this.members.set(membersOf(status.members));
       const members = rolesOf(status.members);
-      if (before.members.index > 0 && members !== rolesOf(before.members))
-        this.log("info", "the members have changed", { members });
+      if (before.members.index > 0 && members !== rolesOf(before.members)) this.log("info", "membership changed", { members });
       const leader = leaderOf(status);
       // Same leader, new addresses.
       if (leader?.clientAddresses.join(" ") !== this.leader.value?.clientAddresses.join(" ")) this.leader.set(leader);
@@ -101,7 +100,7 @@ export class EngineStatus {
   #checkElection(): void {
     this.#electionCheck = this.#context.clock.setTimer(ELECTION_MS_MAX, () => {
       const { state, leader, term } = this.#status;
-      if (state.kind === "noQuorum" && leader === undefined) this.log("warn", "no other leader was elected", { term });
+      if (state.kind === "noQuorum" && leader === undefined) this.log("warn", "no new leader was elected", { term });
     });
     this.#electionCheck.unref?.();
   }

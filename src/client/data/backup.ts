@@ -58,7 +58,7 @@ export class LocalBackup implements AsyncIterable<Bytes> {
 
   [Symbol.asyncIterator](): AsyncIterator<Bytes> {
     if (this.#iterated)
-      throw new EngineError("INVALID_ARGUMENT", "a backup may be iterated once", {
+      throw new EngineError("INVALID_ARGUMENT", "a backup can be iterated only once", {
         argument: "backup",
         reason: "already iterated",
       });
@@ -102,7 +102,7 @@ export class LocalBackup implements AsyncIterable<Bytes> {
     } catch (error) {
       if (context.clock.now() < this.#endsAt || !EngineError.is(error, "TIMEOUT")) throw error;
     }
-    throw new EngineError("TIMEOUT", `the backup took more than ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" });
+    throw new EngineError("TIMEOUT", `backup timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" });
   }
 
   #pieceTimeoutMs(): number {

@@ -96,7 +96,7 @@ test("a lease read is served from shared memory only if the lease is valid, all 
   set(SHARED_OPEN, 1);
   assert.equal(await isAsked(), false);
   set(SHARED_COMMIT_INDEX, 8);
-  assert.equal(await isAsked(), true, "committed, and not applied");
+  assert.equal(await isAsked(), true, "an entry is committed but not applied");
   set(SHARED_APPLIED_INDEX, 8);
   assert.equal(await isAsked(), false);
   clock.wall += 5_000;
@@ -104,7 +104,7 @@ test("a lease read is served from shared memory only if the lease is valid, all 
   clock.wall -= 5_000;
   clock.now = 1_500;
   clock.wall = WALL + 1_500;
-  assert.equal(await isAsked(), true, "the lease is over");
+  assert.equal(await isAsked(), true, "the lease has expired");
 });
 
 /**
@@ -139,7 +139,7 @@ test("a lease read is never served from shared memory after a suspend, whenever 
         assert.equal(
           await isAsked(),
           true,
-          `the lease is given up before read ${first}, the distance told before read ${second}`,
+          `the lease is cleared before read ${first}, the offset is published before read ${second}`,
         );
       }
     }

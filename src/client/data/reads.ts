@@ -176,7 +176,7 @@ export class LocalReads {
 
   async getMany(keys: readonly Key[], options: ReadOptions = {}): Promise<readonly (KeyValue | undefined)[]> {
     const read = this.#context.checkRead(options, KNOWN_READ);
-    if (!Array.isArray(keys)) throw invalidArgument("keys", "it must be an array of keys");
+    if (!Array.isArray(keys)) throw invalidArgument("keys", "must be an array of keys");
     if (keys.length === 0) return [];
     const bytes = Array.from(keys, (key) => new Uint8Array(toKey(key as Key)));
     const { call, answers } = this.#context.calls.readMany(bytes, options.revision ?? 0, read);

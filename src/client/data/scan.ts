@@ -63,7 +63,10 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
 
   [Symbol.asyncIterator](): AsyncIterator<T> {
     if (this.#iterated)
-      throw new EngineError("INVALID_ARGUMENT", "a scan may be iterated once", { argument: "scan", reason: "already iterated" });
+      throw new EngineError("INVALID_ARGUMENT", "a scan can be iterated only once", {
+        argument: "scan",
+        reason: "already iterated",
+      });
     this.#iterated = true;
     return this.#pages();
   }
@@ -78,7 +81,7 @@ export class LocalScan<T extends KeyMeta> implements Scan<T> {
         let offset = 0;
         let last: Uint8Array | undefined;
         for (let i = 0; i < reply.returned && left > 0; i++) {
-          if (this.#closed) throw new EngineError("CLOSED", "the scan is closed", {});
+          if (this.#closed) throw new EngineError("CLOSED", "scan is closed", {});
           if (signal?.aborted === true) throw aborted(signal, false);
           const kv = decodeKv(reply.kvs, offset);
           offset = kv.next;

@@ -108,12 +108,8 @@ function resultOf(txn: TxnCommand, reader: ResultReader, resultBytesMax: number)
   const branch = succeeded ? txn.success : txn.failure;
   if (!reader.cut) return { succeeded, revision, results: resultsOf(branch, reader.answers()) };
   const hasWritten = mayWrite(branch);
-  const outcome = `the transaction took its ${succeeded ? "success" : "failure"} branch at revision ${revision}`;
-  throw answerTooLong(
-    `${outcome}${hasWritten ? "" : " and wrote nothing"}, but the values that it read`,
-    resultBytesMax,
-    hasWritten,
-  );
+  const outcome = `transaction executed its ${succeeded ? "success" : "failure"} branch at revision ${revision}`;
+  throw answerTooLong(`${outcome}${hasWritten ? "" : " and wrote nothing"}, but the values it read`, resultBytesMax, hasWritten);
 }
 
 function mayWrite(ops: readonly TxnCommandOp[]): boolean {

@@ -62,7 +62,7 @@ export class LocalWrites {
       checkFlag(ignoreLease, "ignoreLease");
       checkFlag(ignoreValue, "ignoreValue");
       if (ignoreValue === true && value !== undefined)
-        throw invalidArgument("value", "with ignoreValue there is none: the key keeps its own");
+        throw invalidArgument("value", "must be undefined with ignoreValue, which keeps the current value");
       const lease = leaseIdOf(options.lease);
       const timeoutMs = this.#context.timeout(options.timeoutMs, signal);
       const keyBytes = toKey(key);
@@ -73,10 +73,7 @@ export class LocalWrites {
         (batch) => batch.put(keyBytes, valueBytes, { ttlMs, prevKv, lease, ignoreLease, ignoreValue }),
         (result) => {
           if (result.cut)
-            throw answerTooLong(
-              `the key was written at revision ${result.revision}, but the values that it replaced`,
-              resultBytesMax,
-            );
+            throw answerTooLong(`key was written at revision ${result.revision}, but the previous values`, resultBytesMax);
           return putResult(result);
         },
       );

@@ -63,7 +63,7 @@ export class HeldSignals {
     this.#timer?.cancel();
     this.#timer = undefined;
     this.slot.lose();
-    this.#reason = reason ?? "it was not renewed in time";
+    this.#reason = reason ?? "not renewed in time";
     this.#controller.abort(this.lostError(this.#reason));
   }
 
@@ -71,6 +71,6 @@ export class HeldSignals {
 
   lostError(reason: string): EngineError<"LOST"> {
     const { what, name } = this.#details;
-    return new EngineError("LOST", `the ${what} ${name} is lost: ${reason}`, this.#details);
+    return new EngineError("LOST", `${what} ${name} was lost: ${reason}`, this.#details);
   }
 }

@@ -61,14 +61,14 @@ export class LocalLease implements Lease {
     } catch (error) {
       if (!EngineError.is(error, "NOT_FOUND")) throw error;
       this.onLost();
-      throw this.#holding.lostError("the members have it no more");
+      throw this.#holding.lostError("not found in the cluster");
     }
   }
 
   async revoke(options: CallOptions = {}): Promise<void> {
     // Stop the keep-alives first, because others may take over as soon as the revocation is sent.
     this.#parts.letGo();
-    this.#holding.end("it was revoked by its holder");
+    this.#holding.end("revoked by its holder");
     try {
       await this.#parts.revoke(options);
     } catch (error) {
@@ -103,11 +103,11 @@ export class LocalLease implements Lease {
    */
   onLost(): void {
     this.#parts.letGo();
-    this.#holding.end("it has expired, or was revoked");
+    this.#holding.end("expired or revoked");
   }
 
   onEngineClosed(): void {
-    this.#holding.end("the engine was closed");
+    this.#holding.end("engine was closed");
   }
 
   /** Checks the deadline if at most `ms` remain. */

@@ -44,15 +44,15 @@ export class LocalLeases implements Leases {
     const { clock, settings } = this.#context;
     checkFlag(keepAlive, "keepAlive");
     checkNumber(appLagMsMax, "appLagMsMax", { min: APP_LAG_MS_MIN, integer: false });
-    if (ttlMs === undefined) throw invalidArgument("ttlMs", "a lease has a time to live");
+    if (ttlMs === undefined) throw invalidArgument("ttlMs", "is required");
     checkNumber(ttlMs, "ttlMs", { min: 1 });
     if (keepAlive && ttlMs < settings.keptTtlMsMin)
       throw invalidArgument(
         "ttlMs",
-        `a lease that is kept alive has at least ${settings.keptTtlMsMin} (three times heartbeatMs), not ${ttlMs}`,
+        `must be at least ${settings.keptTtlMsMin} (three times heartbeatMs) for a lease that is kept alive, got ${ttlMs}`,
       );
     if (keepAlive && this.#held.count >= KEPT_LEASES_MAX) {
-      throw new EngineError("OVERLOADED", `this engine keeps ${KEPT_LEASES_MAX} leases already`, {
+      throw new EngineError("OVERLOADED", `too many kept-alive leases on this engine (limit ${KEPT_LEASES_MAX})`, {
         limit: "keptLeases",
         max: KEPT_LEASES_MAX,
         retryAfterMs: RETRY_AFTER_RESOURCE_MS,
@@ -155,7 +155,7 @@ export class LocalLeases implements Leases {
       (batch) => batch.renewLeases([id]),
       (result) => result.renewedTtlMs(0),
     );
-    if (ttlMs === 0) throw new EngineError("NOT_FOUND", `there is no lease ${id}`, { what: "lease", id });
+    if (ttlMs === 0) throw new EngineError("NOT_FOUND", `lease ${id} not found`, { what: "lease", id });
     return ttlMs;
   }
 

@@ -35,12 +35,12 @@ export function canAttach(engine: Engine): boolean {
 export function createEngineHandle(engine: Engine): EngineHandle {
   const internals = internalsOf(engine);
   if (internals?.attach === undefined) {
-    throw new EngineError("UNSUPPORTED", "only an engine whose node has a thread of its own can be had by other threads", {
+    throw new EngineError("UNSUPPORTED", "cannot attach another thread: the engine's node does not run on its own thread", {
       feature: "attach",
       server: "engine",
     });
   }
-  if (internals.context.ended) throw new EngineError("CLOSED", "the engine is closed", {});
+  if (internals.context.ended) throw new EngineError("CLOSED", "engine is closed", {});
   // Functions cannot cross threads, so only the thread that opened the node logs its messages,
   // reloads its certificates and warns about its port.
   const { log: _, linkCertificate: _certificate, peerAdmission: _admission, ...settings } = internals.settings;

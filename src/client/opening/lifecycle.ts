@@ -52,10 +52,10 @@ export class Lifecycle {
     context.ended = true;
     this.#onClosed?.();
     if (this.#closing !== undefined) return;
-    const error = new EngineError("INTERNAL", `the node's thread ended: ${reason ?? "without a reason"}`, {
-      invariant: "a node's thread ends when it is closed",
+    const error = new EngineError("INTERNAL", `node thread exited unexpectedly: ${reason ?? "unknown reason"}`, {
+      invariant: "node thread exits only when closed",
     });
-    status.log("error", "the node's thread ended", { reason: reason ?? "" });
+    status.log("error", "node thread exited unexpectedly", { reason: reason ?? "" });
     status.fail(error);
     context.calls.end(
       (mayHaveApplied) => new EngineError("UNAVAILABLE", error.message, { reason: "failed" }, { mayHaveApplied, cause: error }),
@@ -75,7 +75,7 @@ export class Lifecycle {
     context.ended = true;
     // This tick's calls must be sent before the close message.
     calls.flush();
-    calls.refuse(new EngineError("CLOSED", "the engine is closed", {}));
+    calls.refuse(new EngineError("CLOSED", "engine is closed", {}));
     this.#options.beginClosing();
     port.ref();
     const closeTimeoutMs = Math.max(settings.closeTimeoutMs / 2, settings.closeTimeoutMs - spentMs);
@@ -95,12 +95,12 @@ export class Lifecycle {
       (mayHaveApplied) =>
         new EngineError(
           "CLOSED",
-          mayHaveApplied ? "closed while the write was under way: it may have been applied" : "the engine is closed",
+          mayHaveApplied ? "engine was closed while the write was in flight; it may have been applied" : "engine is closed",
           {},
           { mayHaveApplied },
         ),
     );
-    endStreams(new EngineError("CLOSED", "the engine is closed", {}));
+    endStreams(new EngineError("CLOSED", "engine is closed", {}));
     status.end();
     // If the disk hangs in the kernel, so does the thread waiting on it, and terminate() never
     // settles.

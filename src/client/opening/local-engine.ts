@@ -165,7 +165,7 @@ export class LocalEngine extends NodeClient implements Engine {
     } catch (error) {
       // The member often learns of its removal before the call returns.
       if (EngineError.is(error, "UNAVAILABLE") && error.details.reason === "removed") return;
-      this.#core.status.log("warn", "this member has not left its cluster", { reason: String(error) });
+      this.#core.status.log("warn", "failed to leave the cluster", { reason: String(error) });
     }
   }
 }

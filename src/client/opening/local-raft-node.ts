@@ -80,10 +80,13 @@ export class LocalRaftNode extends NodeClient implements RaftNode, Front {
   }
 
   #checkBytes(bytes: Uint8Array, argument: string): Uint8Array {
-    if (!types.isUint8Array(bytes)) throw invalidArgument(argument, `it must be a Uint8Array, not ${describeValue(bytes)}`);
+    if (!types.isUint8Array(bytes)) throw invalidArgument(argument, `must be a Uint8Array, got ${describeValue(bytes)}`);
     const { requestBytesMax } = this.#context.settings;
     if (bytes.byteLength > requestBytesMax)
-      throw invalidArgument(argument, `it has ${bytes.byteLength} bytes, of at most ${requestBytesMax} (limits.requestBytesMax)`);
+      throw invalidArgument(
+        argument,
+        `must be at most ${requestBytesMax} bytes (limits.requestBytesMax), got ${bytes.byteLength}`,
+      );
     return bytes;
   }
 

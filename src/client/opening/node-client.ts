@@ -70,7 +70,7 @@ export abstract class NodeClient {
           : state.kind === "starting"
             ? [`starting: ${state.phase}`]
             : state.kind === "corrupt"
-              ? ["corrupt: the data of this member differ from those of the majority"]
+              ? ["corrupt: this member's data has diverged from the majority"]
               : [state.kind];
     return { live, ready, reasons: live ? [...reasons, ...linkProblems] : reasons };
   }
@@ -90,19 +90,19 @@ export abstract class NodeClient {
         if (state.kind === "failed")
           throw new EngineError(
             "UNAVAILABLE",
-            `this node has failed: ${state.error.message}`,
+            `node has failed: ${state.error.message}`,
             { reason: "failed" },
             { cause: state.error },
           );
         if (state.kind === "removed")
-          throw new EngineError("UNAVAILABLE", "this node was removed from the cluster", { reason: "removed" });
+          throw new EngineError("UNAVAILABLE", "node was removed from the cluster", { reason: "removed" });
         if (state.kind === "closed") break;
       }
       if (options.signal?.aborted === true) throw aborted(options.signal, false);
       if (ended.signal.aborted)
         throw new EngineError(
           "TIMEOUT",
-          withProblems(`no leader was ready within ${timeoutMs} ms`, this.#status.node.linkProblems),
+          withProblems(`timed out after ${timeoutMs} ms waiting for a leader`, this.#status.node.linkProblems),
           {
             timeoutMs,
             waitedFor: "leader",

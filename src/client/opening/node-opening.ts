@@ -48,8 +48,8 @@ export function openFront<T extends Front>(
       if (front !== undefined) front.onGone(reason);
       else if (!failed)
         reject(
-          new EngineError("INTERNAL", `the node's thread ended while it was opening: ${reason ?? "without a reason"}`, {
-            invariant: "a node's thread outlives its opening",
+          new EngineError("INTERNAL", `node thread exited during startup: ${reason ?? "unknown reason"}`, {
+            invariant: "node thread does not exit during startup",
           }),
         );
     });

@@ -41,6 +41,6 @@ export async function openNode(
     return await openInlineNode(createEnvironment(node, { thread, diskWorkerUrl: undefined }, openMachine), node);
   } catch (cause) {
     if (thread === "inline" || EngineError.is(cause)) throw asEngineError(cause);
-    throw invalidArgument("workerUrl", `no thread can be started from it: ${String(cause)}`);
+    throw invalidArgument("workerUrl", `failed to start worker thread: ${String(cause)}`);
   }
 }

@@ -33,14 +33,18 @@ export function resolveRaftOptions(
   given: RaftNodeOptions,
 ): ResolvedOptions & { readonly openMachine: OpenStateMachine<void> | undefined } {
   if (typeof given !== "object" || given === null)
-    throw invalidArgument("options", "it must be an object with dataDir and stateMachine");
+    throw invalidArgument("options", "must be an object with dataDir and stateMachine");
   const { stateMachine, ...options } = given;
   checkOptions(options.limits, KNOWN_LIMITS, "limits");
   const resolved = resolveOptions(options);
-  if (resolved.settings.audit !== undefined) throw invalidArgument("audit", "a state machine of your own has no users");
+  if (resolved.settings.audit !== undefined)
+    throw invalidArgument("audit", "is not supported with a custom state machine, which has no users");
   const isFunction = typeof stateMachine === "function";
   if (isFunction && resolved.thread !== "inline")
-    throw invalidArgument("stateMachine", 'a function cannot cross into a thread: name a module, or use thread: "inline"');
+    throw invalidArgument(
+      "stateMachine",
+      'a function cannot be passed to a worker thread; specify a module or use thread: "inline"',
+    );
   const node: NodeOptions = {
     ...resolved.node,
     stateMachine: isFunction ? { module: "", options: undefined } : resolveModule(stateMachine),
@@ -53,14 +57,14 @@ export function resolveRaftOptions(
 
 function resolveModule(stateMachine: unknown): StateMachineModule {
   if (typeof stateMachine !== "object" || stateMachine === null)
-    throw invalidArgument("stateMachine", `it must be { module, options }, not ${describeValue(stateMachine)}`);
+    throw invalidArgument("stateMachine", `must be { module, options }, got ${describeValue(stateMachine)}`);
   checkOptions(stateMachine, KNOWN_MODULE, "stateMachine");
   const { module, options } = stateMachine as { readonly module?: unknown; readonly options?: unknown };
   try {
     return { module: resolveUrl(module), options: structuredClone(options) };
   } catch (cause) {
     if (!(cause instanceof DOMException)) throw cause;
-    throw invalidArgument("stateMachine.options", `they must survive structuredClone: ${cause.message}`);
+    throw invalidArgument("stateMachine.options", `must be cloneable with structuredClone: ${cause.message}`);
   }
 }
 
@@ -70,6 +74,6 @@ function resolveUrl(module: unknown): string {
   if (typeof module === "string" && isAbsolute(module)) return pathToFileURL(module).href;
   throw invalidArgument(
     "stateMachine.module",
-    `it must be a file: URL or an absolute path, such as new URL("./machine.js", import.meta.url), not ${describeValue(module)}`,
+    `must be a file: URL or an absolute path, such as new URL("./machine.js", import.meta.url), got ${describeValue(module)}`,
   );
 }

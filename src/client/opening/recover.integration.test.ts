@@ -65,7 +65,10 @@ describe("Engine.recover", () => {
       const { revision } = await engine.put("again", "z", { ttlMs: 60_000 });
       assert.equal(revision, result.revision + 1);
       const again = (await engine.get("again"))!.lease!;
-      assert.ok(BigInt(`0x${again}`) - BigInt(`0x${timed}`) >= BigInt(SURVIVOR_STEP) << 16n, `${again} is far behind ${timed}`);
+      assert.ok(
+        BigInt(`0x${again}`) - BigInt(`0x${timed}`) >= BigInt(SURVIVOR_STEP) << 16n,
+        `${again} must be far above ${timed}`,
+      );
       await assert.rejects(engine.get("k/7", { revision: old.revision + 5 }), hasCode("COMPACTED", /./));
       await engine.close();
     });
@@ -103,7 +106,7 @@ describe("Engine.recover", () => {
         await engine.close();
       }
     }
-    assert.ok(refused >= 2, `${refused} openings were refused`);
+    assert.ok(refused >= 2, `${refused} opens were rejected`);
   });
 
   test("needs no configuration change afterward, and empty members of the old list are told to join", async () => {

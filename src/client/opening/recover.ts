@@ -76,14 +76,14 @@ export async function recoverEngine(options: RecoverOptions): Promise<RecoverRes
 
 /** Like recoverEngine(), but calls `confirm` first. Returns undefined if it declines. */
 export async function recoverIf(options: RecoverOptions, confirm: Confirm): Promise<RecoverResult | undefined> {
-  if (typeof options !== "object" || options === null) throw invalidArgument("options", "it must be an object with from");
+  if (typeof options !== "object" || options === null) throw invalidArgument("options", "must be an object with a from property");
   checkOptions(options, KNOWN, "options");
   const { signal } = options;
   checkSignal(signal);
   if (signal?.aborted === true) throw aborted(signal, false);
   const from = existingDirectory(options.from);
   const dataDir = options.dataDir === undefined ? from : resolveDirectory(options.dataDir);
-  if (dataDir === undefined) throw invalidArgument("dataDir", '"memory:" would keep nothing of it');
+  if (dataDir === undefined) throw invalidArgument("dataDir", 'cannot recover into "memory:", which persists nothing');
   if (dataDir !== from) checkNew(dataDir);
   return locked(from, async () => {
     const next = join(from, NEXT);
@@ -137,7 +137,7 @@ export function compareSurvivors(survivors: readonly SurvivorReport[]): Survivor
   if (other !== undefined)
     throw invalidArgument(
       "from",
-      `${other.directory} is of the cluster ${other.identity.clusterId}, and ${best!.directory} of ${identity.clusterId}`,
+      `directories belong to different clusters: ${other.directory} to ${other.identity.clusterId}, and ${best!.directory} to ${identity.clusterId}`,
     );
   const isHere = (id: string): boolean => survivors.some((survivor) => survivor.identity.memberId === id);
   const isVoter = (id: string): boolean => configuration.incoming.includes(id) || configuration.outgoing.includes(id);
@@ -150,7 +150,8 @@ export function compareSurvivors(survivors: readonly SurvivorReport[]): Survivor
 
 function existingDirectory(from: string | URL): string {
   const directory = resolveDirectory(from);
-  if (directory === undefined || !existsSync(directory)) throw invalidArgument("from", `there is no directory ${String(from)}`);
+  if (directory === undefined || !existsSync(directory))
+    throw invalidArgument("from", `directory ${String(from)} does not exist`);
   return directory;
 }
 
@@ -180,8 +181,8 @@ function reportOf(directory: string, survivor: Survivor): SurvivorReport {
 }
 
 function doubtOf({ hasWrongData, removedFrom }: Identity): string | undefined {
-  if (hasWrongData === true) return "its data differ from those of the majority";
-  return removedFrom === undefined ? undefined : "its cluster has removed it";
+  if (hasWrongData === true) return "its data has diverged from the majority";
+  return removedFrom === undefined ? undefined : "it was removed from its cluster";
 }
 
 /** Returns whether the new identity is installed while other files may not be yet. */

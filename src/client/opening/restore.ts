@@ -62,7 +62,7 @@ export async function restoreEngine(options: RestoreOptions): Promise<RestoreRes
   const { from, name, bootstrap, directory, bumpRevision, signal } = checkRestore(options);
   const backup = await loadWithin(from, signal);
   if (!Number.isSafeInteger(backup.description.revision + bumpRevision))
-    throw invalidArgument("bumpRevision", `${backup.description.revision} cannot be raised by so much`);
+    throw invalidArgument("bumpRevision", `is too large to add to revision ${backup.description.revision}`);
   const revision = await makeMember(directory, { backup, name, bootstrap, bumpRevision, signal });
   return { revision, keys: backup.keys };
 }
@@ -120,7 +120,7 @@ interface CheckedRestore {
 
 function checkRestore(options: RestoreOptions): CheckedRestore {
   if (typeof options !== "object" || options === null)
-    throw invalidArgument("options", "it must be an object with from and dataDir");
+    throw invalidArgument("options", "must be an object with from and dataDir");
   checkOptions(options, KNOWN, "options");
   const { from, name, bumpRevision = SURVIVOR_STEP, signal } = options;
   checkSignal(signal);
@@ -128,7 +128,7 @@ function checkRestore(options: RestoreOptions): CheckedRestore {
   if (name !== undefined) checkName(name, "name");
   checkNumber(bumpRevision, "bumpRevision", { min: 0 });
   const directory = resolveDirectory(options.dataDir);
-  if (directory === undefined) throw invalidArgument("dataDir", '"memory:" would keep nothing of it');
+  if (directory === undefined) throw invalidArgument("dataDir", 'cannot restore into "memory:", which persists nothing');
   const bootstrap = options.bootstrap === undefined ? undefined : { ...options.bootstrap };
   // The listen address is checked against the list later, when the member is opened.
   const address = bootstrap?.[name ?? ""] ?? "";
@@ -154,9 +154,9 @@ export function checkNew(directory: string): boolean {
   const found: Stats | undefined = lstatSync(directory, { throwIfNoEntry: false });
   if (found === undefined) return false;
   if (!found.isDirectory() && !found.isSymbolicLink())
-    throw invalidArgument("dataDir", `${directory} is a file: it must be a new directory`);
+    throw invalidArgument("dataDir", `${directory} is a file; specify a new or empty directory`);
   if (readdirSync(directory).length > 0)
-    throw invalidArgument("dataDir", `${directory} is not empty, and nothing is overwritten: it must be a new directory`);
+    throw invalidArgument("dataDir", `${directory} is not empty and will not be overwritten; specify a new or empty directory`);
   return true;
 }
 
@@ -166,7 +166,10 @@ async function write(directory: string, { signal, ...member }: NewMember): Promi
     const { identity, log } = storage.recovered;
     // The directory was empty a moment ago.
     if (identity !== undefined || log !== undefined)
-      throw new EngineError("IN_USE", `${directory} has just been used`, { what: "dataDir", at: directory });
+      throw new EngineError("IN_USE", `${directory} was initialized concurrently by another process or call`, {
+        what: "dataDir",
+        at: directory,
+      });
     return await writeRestoredMember({ ...member, storage, random: createNodeRandom(), pause: () => letOthersRun(signal) });
   } finally {
     await storage.close();

@@ -27,7 +27,7 @@ export function createUserClient(engine: Engine, caller: Caller): Client {
     const recipesClosed = scope.close();
     if (!scope.isEmpty) await recipesClosed;
     calls.close();
-    ending.end(() => closedError("the user's client"));
+    ending.end(() => closedError("user client"));
   };
   const client: Primitives = {
     ...operations,

@@ -16,7 +16,7 @@ export function checkName(name: unknown, argument: string): void {
   if (!isMemberName(name)) {
     throw invalidArgument(
       argument,
-      `it must be a text of 1 to 255 characters without control characters, "=" and ",", not ${describeValue(name)}`,
+      `must be a string of 1 to 255 characters without control characters, "=" or ",", got ${describeValue(name)}`,
     );
   }
 }
@@ -31,11 +31,11 @@ export function checkJoin(
   if (!Array.isArray(join) || join.length === 0 || join.length > FOUNDING_LIST_MAX || !join.every(isAddress))
     throw invalidArgument(
       "join",
-      `it must be a list of 1 to ${FOUNDING_LIST_MAX} addresses "host:port", not ${describeValue(join)}`,
+      `must be an array of 1 to ${FOUNDING_LIST_MAX} "host:port" addresses, got ${describeValue(join)}`,
     );
-  if (own.peer === undefined) throw invalidArgument("peer", "a node that joins a cluster needs peer.listen");
+  if (own.peer === undefined) throw invalidArgument("peer", "peer.listen is required to join a cluster");
   if (own.bootstrap !== undefined)
-    throw invalidArgument("join", "a node either founds a cluster (`bootstrap`) or joins one, not both");
+    throw invalidArgument("join", "cannot be combined with `bootstrap`: a node either creates a cluster or joins one");
   return [...(join as readonly string[])];
 }
 
@@ -47,26 +47,24 @@ export interface OwnMember {
 /** Throws INVALID_ARGUMENT. */
 export function checkBootstrap(bootstrap: Readonly<Record<string, string>>, own: OwnMember): void {
   if (typeof bootstrap !== "object" || bootstrap === null || Array.isArray(bootstrap))
-    throw invalidArgument("bootstrap", `it must be { name: "host:port", ... }, not ${describeValue(bootstrap)}`);
+    throw invalidArgument("bootstrap", `must be { name: "host:port", ... }, got ${describeValue(bootstrap)}`);
   const entries = Object.entries(bootstrap);
   if (entries.length === 0 || entries.length > FOUNDING_LIST_MAX)
-    throw invalidArgument("bootstrap", `it must have 1 to ${FOUNDING_LIST_MAX} members, not ${entries.length}`);
+    throw invalidArgument("bootstrap", `must have 1 to ${FOUNDING_LIST_MAX} members, got ${entries.length}`);
   for (const [member, address] of entries) {
     checkName(member, "bootstrap");
     const places = typeof address === "string" ? parseMemberPlaces(address) : undefined;
     if (places === undefined || places.some((place) => "port" in place && place.port === 0))
-      throw invalidArgument("bootstrap", `the address of ${member} must be "host:port", not ${describeValue(address)}`);
+      throw invalidArgument("bootstrap", `address of ${member} must be "host:port", got ${describeValue(address)}`);
   }
   if (new Set(entries.map(([, address]) => address)).size !== entries.length)
     throw invalidArgument("bootstrap", "two members have the same address");
   const { name, peer } = own;
   if (name === undefined || !Object.hasOwn(bootstrap, name)) {
-    throw invalidArgument(
-      "name",
-      `with bootstrap, name says which of ${entries.map(([member]) => member).join(", ")} this node is`,
-    );
+    throw invalidArgument("name", `must be one of the members in \`bootstrap\`: ${entries.map(([member]) => member).join(", ")}`);
   }
-  if (entries.length > 1 && peer === undefined) throw invalidArgument("peer", "a cluster of several members needs peer.listen");
+  if (entries.length > 1 && peer === undefined)
+    throw invalidArgument("peer", "peer.listen is required for a multi-member cluster");
   if (peer !== undefined) checkOwnAddress({ name, address: bootstrap[name] ?? "", peer });
 }
 
@@ -78,16 +76,16 @@ function checkOwnAddress(own: { readonly name: string; readonly address: string;
   const isSame = (listed: MemberPlace): boolean =>
     said.some((place) => (isAdvertised ? isEqual(listed, place) : mayBeOne(listed, place)));
   if (parseMemberPlaces(address)?.every(isSame) === true) return;
-  const moved = "if the member has moved since its cluster was founded, leave bootstrap out, and it tells the others";
+  const moved = "if the member has moved since the cluster was created, omit `bootstrap` and it will advertise its new address";
   if (isAdvertised) {
     throw invalidArgument(
       "peer.advertise",
-      `${peer.advertise} is not where bootstrap says that ${name} is found, ${address}: the others dial that one; make both the same, or, ${moved}`,
+      `${peer.advertise} does not match ${address}, which \`bootstrap\` lists for ${name} and peers will dial; make them the same, or, ${moved}`,
     );
   }
   throw invalidArgument(
     "peer.listen",
-    `${peer.listen} is not where bootstrap says that ${name} is found, ${address}: the others dial that one; listen there, or say peer.advertise: "${address}" if it leads here; ${moved}`,
+    `${peer.listen} does not match ${address}, which \`bootstrap\` lists for ${name} and peers will dial; listen on that address, or set peer.advertise: "${address}" if it routes to this node; ${moved}`,
   );
 }
 

@@ -304,7 +304,7 @@ export interface ResolvedOptions {
  * effect.
  */
 export function resolveOptions(given: EngineOptions): ResolvedOptions {
-  if (typeof given !== "object" || given === null) throw invalidArgument("options", "it must be an object with at least dataDir");
+  if (typeof given !== "object" || given === null) throw invalidArgument("options", "must be an object with at least dataDir");
   checkOptions(given, KNOWN, "options");
   const options: EngineOptions = { ...given };
   checkOptions(options.limits, KNOWN_LIMITS, "limits");
@@ -338,7 +338,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   if (electionTimeoutMs < 3 * heartbeatMs)
     throw invalidArgument(
       "electionTimeoutMs",
-      `it must be at least three times heartbeatMs (${heartbeatMs}), or one late heartbeat costs the leader its place`,
+      `must be at least three times heartbeatMs (${heartbeatMs}); otherwise a single late heartbeat triggers an election`,
     );
   checkTimeout(timeoutMs);
   checkNumber(closeTimeoutMs, "closeTimeoutMs", { min: 0, max: OPEN_CLOSE_WAIT_MS_MAX, integer: false });
@@ -349,7 +349,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   checkNumber(txnOpsMax, "limits.txnOpsMax", { min: 1, max: TXN_OPS_CEILING });
   checkNumber(watchersMax, "limits.watchersMax", { min: 0, max: WATCHERS_CEILING });
   if (log !== undefined && typeof log !== "function")
-    throw invalidArgument("log", `it must be a function, not ${describeValue(log)}`);
+    throw invalidArgument("log", `must be a function, got ${describeValue(log)}`);
   if (name !== undefined) checkName(name, "name");
   const directory = resolveDirectory(options.dataDir);
   const { listener: peer, certificate: linkCertificate } = resolvePeer(options.peer);
@@ -359,7 +359,7 @@ export function resolveOptions(given: EngineOptions): ResolvedOptions {
   if (bootstrap !== undefined) checkBootstrap(bootstrap, { name, peer });
   const { bootstrapToken } = options;
   if (bootstrapToken !== undefined && (typeof bootstrapToken !== "string" || bootstrapToken === ""))
-    throw invalidArgument("bootstrapToken", `it must be a non-empty string, not ${describeValue(bootstrapToken)}`);
+    throw invalidArgument("bootstrapToken", `must be a non-empty string, got ${describeValue(bootstrapToken)}`);
   return {
     node: {
       directory,
@@ -440,7 +440,7 @@ function resolveHistory(history: HistoryOptions | "forever" | undefined, dataByt
   if (history !== undefined && (typeof history !== "object" || history === null))
     throw invalidArgument(
       "history",
-      `it must be { ms, revisionsMin, revisionsMax, bytesMax } or "forever", not ${describeValue(history)}`,
+      `must be { ms, revisionsMin, revisionsMax, bytesMax } or "forever", got ${describeValue(history)}`,
     );
   checkOptions(history, KNOWN_HISTORY, "history");
   const { ms = HISTORY_MS, revisionsMax = HISTORY_REVISIONS_MAX, bytesMax = Math.floor(dataBytesMax / 2) } = history ?? {};
@@ -460,7 +460,7 @@ function resolveWorkerUrl(workerUrl: string | URL | undefined): URL | undefined 
   } catch {
     // Fall through to the error below.
   }
-  throw invalidArgument("workerUrl", `it must be the path or the file: URL of a file, not ${describeValue(workerUrl)}`);
+  throw invalidArgument("workerUrl", `must be the path or file: URL of an existing file, got ${describeValue(workerUrl)}`);
 }
 
 /** Returns an absolute path, or undefined for "memory:". Throws INVALID_ARGUMENT. */
@@ -470,12 +470,12 @@ export function resolveDirectory(dataDir: string | URL): string | undefined {
     try {
       path = fileURLToPath(dataDir);
     } catch {
-      throw invalidArgument("dataDir", `it must be a file: URL, not ${dataDir.href}`);
+      throw invalidArgument("dataDir", `must be a file: URL, got ${dataDir.href}`);
     }
     return checkDirectory(path);
   }
   if (typeof dataDir !== "string" || dataDir === "" || dataDir.includes("\0"))
-    throw invalidArgument("dataDir", 'it must be a path, a file: URL or "memory:"');
+    throw invalidArgument("dataDir", 'must be a path, a file: URL or "memory:"');
   return dataDir === "memory:" ? undefined : checkDirectory(resolve(dataDir));
 }
 
@@ -491,9 +491,9 @@ function checkDirectory(path: string): string {
     found = statSync(path);
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === "ENOTDIR")
-      throw invalidArgument("dataDir", `${path} lies below a file: it must be a directory`);
+      throw invalidArgument("dataDir", `${path} cannot be a directory because one of its parents is a file`);
   }
-  if (found !== undefined && !found.isDirectory()) throw invalidArgument("dataDir", `${path} is a file: it must be a directory`);
+  if (found !== undefined && !found.isDirectory()) throw invalidArgument("dataDir", `${path} is a file, not a directory`);
   return path;
 }
 
@@ -514,37 +514,40 @@ function resolvePeer(peer: PeerOptions | undefined): ResolvedPeer {
   checkFlag(peer.insecure, "peer.insecure");
   checkNumber(peer.priority, "peer.priority", { min: 0, max: PRIORITY_MAX });
   const listen = typeof peer.listen === "string" ? parseMemberPlaces(peer.listen) : undefined;
-  if (listen === undefined) throw invalidArgument("peer.listen", `it must be "host:port", not ${describeValue(peer.listen)}`);
+  if (listen === undefined) throw invalidArgument("peer.listen", `must be "host:port", got ${describeValue(peer.listen)}`);
   const advertise = peer.advertise ?? peer.listen;
   const advertised = typeof advertise === "string" ? parseMemberPlaces(advertise) : undefined;
   if (advertised === undefined)
-    throw invalidArgument("peer.advertise", `it must be "host:port", not ${describeValue(peer.advertise)}`);
+    throw invalidArgument("peer.advertise", `must be "host:port", got ${describeValue(peer.advertise)}`);
   const hosts = advertised.flatMap((place) => ("host" in place ? [place.host] : []));
   if (hosts.some(isWildcard))
-    throw invalidArgument("peer.advertise", "others cannot reach a wildcard address: say where they find this node");
+    throw invalidArgument(
+      "peer.advertise",
+      "peers cannot connect to a wildcard address; specify the address at which they reach this node",
+    );
   const isOpen = listen.some((place) => "host" in place && !isLoopback(place.host));
   const joinKeys = checkJoinKeys(peer);
   const isEncrypted = peer.tls !== undefined || joinKeys !== undefined;
   if (isOpen && !isEncrypted && peer.insecure !== true) {
     throw invalidArgument(
       "peer.tls",
-      "whoever reaches a peer listener can rewrite the log: beyond loopback it needs tls, a joinKey, or insecure: true",
+      "anyone who can reach the peer port can rewrite the log: listening beyond loopback requires tls, a joinKey, or insecure: true",
     );
   }
   if (isOpen && peer.tls?.optional === true && peer.insecure !== true)
     throw invalidArgument(
       "peer.tls.optional",
-      "true lets anybody who reaches the port rewrite the log: that needs insecure: true",
+      "true lets anyone who can reach the peer port rewrite the log, so it requires insecure: true",
     );
   if (peer.tls?.rejectUnauthorized === false && peer.insecure !== true)
     throw invalidArgument(
       "peer.tls.rejectUnauthorized",
-      "false lets anybody who reaches the port rewrite the log: that needs insecure: true",
+      "false lets anyone who can reach the peer port rewrite the log, so it requires insecure: true",
     );
   if (isEncrypted && [...listen, ...advertised].some((place) => "path" in place))
     throw invalidArgument(
       joinKeys === undefined ? "peer.tls" : "peer.joinKey",
-      "links through a socket in the file system are not encrypted: leave it out, or listen at an address",
+      "peer connections over a Unix socket are not encrypted; omit this option or listen on a TCP address",
     );
   const certificate = peer.tls === undefined ? undefined : readLinkCertificate(peer.tls, hosts[0] ?? "");
   return {
@@ -564,14 +567,15 @@ const JOIN_KEY_LENGTH_MIN = 32;
 /** Throws INVALID_ARGUMENT, without ever revealing the key. */
 function checkJoinKeys({ joinKey, tls }: PeerOptions): JoinKeys | undefined {
   if (joinKey === undefined) return undefined;
-  if (tls !== undefined) throw invalidArgument("peer.joinKey", "it takes the place of certificates: give only one of the two");
+  if (tls !== undefined)
+    throw invalidArgument("peer.joinKey", "cannot be combined with peer certificates; specify only one of the two");
   const joinKeys = [joinKey].flat().map((key) => (typeof key === "string" ? key.trim() : ""));
   // Any listed key grants access, so reject guessable ones: a path, a comment or a PEM header line.
   if (joinKeys.some((key) => existsSync(key)))
-    throw invalidArgument("peer.joinKey", "it is the path of a file: give the text in the file");
+    throw invalidArgument("peer.joinKey", "is a file path; pass the contents of the file instead");
   if (joinKeys.length > 0 && joinKeys.every((key) => key.length >= JOIN_KEY_LENGTH_MIN && !/^#|\s/.test(key)))
     return { joinKeys };
-  const reason = `it must be a random text of at least ${JOIN_KEY_LENGTH_MIN} characters, without blanks or comments; \`openssl rand -hex 32\` makes one`;
+  const reason = `must be a random string of at least ${JOIN_KEY_LENGTH_MIN} characters without whitespace or comments; generate one with \`openssl rand -hex 32\``;
   throw invalidArgument("peer.joinKey", reason);
 }
 

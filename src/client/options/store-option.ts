@@ -12,13 +12,13 @@ const KNOWN: ReadonlySet<string> = new Set(["module", "options"]);
 export function resolveStore(store: "segments" | "memory" | ModuleRef = "segments"): NodeOptions["store"] {
   if (store === "segments" || store === "memory") return store;
   if (typeof store !== "object" || store === null) {
-    throw invalidArgument("store", `it must be "segments", "memory" or { module }, not ${describeValue(store)}`);
+    throw invalidArgument("store", `must be "segments", "memory" or { module }, got ${describeValue(store)}`);
   }
   checkOptions(store, KNOWN, "store");
   const { module, options } = store;
   if (module instanceof URL) return { module: module.href, options };
   if (typeof module !== "string" || module === "" || module.startsWith(".")) {
-    throw invalidArgument("store.module", "it must be a file: URL, an absolute path or the name of a package");
+    throw invalidArgument("store.module", "must be a file: URL, an absolute path or a package name");
   }
   return { module: isAbsolute(module) ? pathToFileURL(module).href : module, options };
 }

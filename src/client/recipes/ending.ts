@@ -132,5 +132,5 @@ export class Ending {
 }
 
 function abortedFor(reason: unknown): EngineError {
-  return new EngineError("ABORTED", "aborted by its signal", { reason }, { cause: reason });
+  return new EngineError("ABORTED", "operation was aborted", { reason }, { cause: reason });
 }

@@ -36,7 +36,7 @@ function describeThrown(error: unknown): string {
   try {
     return inspect(error);
   } catch {
-    return "it threw something that cannot be printed";
+    return "the thrown value cannot be inspected";
   }
 }
 

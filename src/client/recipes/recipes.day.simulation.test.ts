@@ -15,7 +15,7 @@ test("five replicas uphold the guarantees of locks, schedules, presence and view
   const { broken, counts } = await simulate({ seed, hours });
   context.diagnostic(`seed ${seed}, ${hours} hours: ${JSON.stringify(counts)}`);
   assert.deepEqual(broken.slice(0, 5), []);
-  for (const what of [...DAY_FAULTS, "ticks started", "revisions of views compared"]) assert.ok(what in counts, what);
+  for (const what of [...DAY_FAULTS, "occurrences started", "view revisions compared"]) assert.ok(what in counts, what);
 });
 
 const CANARIES: readonly (Edit & { readonly name: string; readonly breaks: DayPromise })[] = [
@@ -34,15 +34,15 @@ const CANARIES: readonly (Edit & { readonly name: string; readonly breaks: DayPr
     replace: "this.token = candidate.token - (candidate.token % 8);",
   },
   {
-    name: "a tick is claimed twice",
-    breaks: "tick twice",
+    name: "an occurrence is claimed twice",
+    breaks: "duplicate occurrence",
     file: "client/recipes/jobs/tick-record.ts",
     find: "return record;",
     replace: "return { claimed: claimed - 1, confirmed: confirmed - 1 };",
   },
   {
     name: "a missed occurrence is not reported",
-    breaks: "tick untold",
+    breaks: "unreported occurrence",
     file: "client/recipes/jobs/schedule-turn.ts",
     find: 'this.#skipAll({ after: claimed, until: last - 1 }, "missed");',
     replace: "",
@@ -57,7 +57,7 @@ const CANARIES: readonly (Edit & { readonly name: string; readonly breaks: DayPr
 ];
 
 for (const { name, breaks, ...edit } of CANARIES) {
-  test(`the simulated day detects that ${name}`, async (context) => {
+  test(`the soak simulation detects that ${name}`, async (context) => {
     const built = await buildSimulator<typeof simulate>([edit], "src/client/recipes/test/day.ts");
     context.after(() => built.close());
     const { broken } = await built.simulate({ seed, hours: 2, sought: breaks });

@@ -47,7 +47,7 @@ function recipesOf(scope: Scope): Recipes {
     singleton: (name: string, ...rest: CallbackLast<SingletonOptions, (context: HeldContext) => unknown>) =>
       startSingleton(scope, name, ...withOptions(rest)),
     schedule: (name, when, work, ...more: readonly unknown[]) => {
-      if (more.length > 0) throw invalidArgument("options", "they come before the function, as in { cron, timeZone }");
+      if (more.length > 0) throw invalidArgument("options", "must be passed before the function, as in { cron, timeZone }");
       return new ScheduledJob(scope, name, when, work);
     },
     register: (key, value, options) => registerKey(scope, key, value, options),

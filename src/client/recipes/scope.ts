@@ -57,10 +57,10 @@ export class Scope {
 
   /** Closes `owned` when the client closes, unless forget() is called first. Throws CLOSED or OVERLOADED. */
   own(owned: Owned): void {
-    if (this.#isClosed) throw new EngineError("CLOSED", "the client is closed", {});
+    if (this.#isClosed) throw new EngineError("CLOSED", "client is closed", {});
     if (this.#owned.size >= OWNED_MAX) {
       const details = { limit: "owned", max: OWNED_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
-      throw new EngineError("OVERLOADED", `this client has ${OWNED_MAX} locks, jobs and views already`, details);
+      throw new EngineError("OVERLOADED", `too many open locks, jobs and views on this client (limit ${OWNED_MAX})`, details);
     }
     this.#parent?.own(this);
     this.#owned.add(owned);

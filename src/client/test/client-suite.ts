@@ -23,7 +23,7 @@ export interface ClientCase {
 async function take(batches: AsyncIterator<WatchBatch>): Promise<WatchBatch> {
   for (;;) {
     const { done, value } = await batches.next();
-    assert.ok(done !== true, "the watch goes on");
+    assert.ok(done !== true, "the watch closed unexpectedly");
     if (value.kind !== "progress") return value;
   }
 }
@@ -259,7 +259,10 @@ export const clientSuite: readonly ClientCase[] = [
       );
       assert.deepEqual((await client.leases.get("abc"))?.keys, []);
       const ids = await client.leases.list();
-      assert.ok(ids.indexOf(other.id) >= 0 && ids.indexOf(other.id) < ids.indexOf(lease.id), "what is due first comes first");
+      assert.ok(
+        ids.indexOf(other.id) >= 0 && ids.indexOf(other.id) < ids.indexOf(lease.id),
+        "leases are listed in order of expiry",
+      );
       await lease.revoke();
       for (let i = 0; i < 3; i++) await take(batches);
       const gone = await take(batches);
@@ -279,7 +282,7 @@ export const clientSuite: readonly ClientCase[] = [
     name: "a lease counts as lost as soon as its holder revokes it",
     run: async (client) => {
       const lease = await client.lease({ ttlMs: 10_000 });
-      assert.ok(lease.remainingMs() > 5_000 && lease.remainingMs() <= 9_000, "a tenth is kept for clocks that differ");
+      assert.ok(lease.remainingMs() > 5_000 && lease.remainingMs() <= 9_000, "a tenth is reserved for clock drift");
       lease.throwIfLost();
       assert.equal(lease.signal.aborted, false);
       assert.deepEqual(await lease.renew(), { ttlMs: 10_000 });
@@ -348,7 +351,7 @@ export const clientSuite: readonly ClientCase[] = [
       const before = await client.leases.list();
       for (const ttlMs of [0, -5, 1.5, Number.NaN, Number.POSITIVE_INFINITY, 1e13, "5" as unknown as number])
         await assert.rejects(client.lease({ ttlMs, keepAlive: false }), code("INVALID_ARGUMENT"));
-      await assert.rejects(client.lease({ ttlMs: 1 }), code("INVALID_ARGUMENT"), "too short to be kept");
+      await assert.rejects(client.lease({ ttlMs: 1 }), code("INVALID_ARGUMENT"), "the TTL is too short to keep alive");
       await assert.rejects(client.lease({} as { ttlMs: number }), code("INVALID_ARGUMENT"));
       await assert.rejects(client.lease({ ttlMs: 5_000, id: "xyz" }), code("INVALID_ARGUMENT"));
       await assert.rejects(client.lease({ ttlMs: 5_000, appLagMsMax: 1 }), code("INVALID_ARGUMENT"));
@@ -395,8 +398,8 @@ export const clientSuite: readonly ClientCase[] = [
           told.push(...words(batch));
           hasMore = batch.more === true;
         }
-        assert.equal(told[0], deletions(server, "request", "huge/00000")[0], "from its first event");
-        assert.equal(hasMore, until === 1, "the last one does not say that there is more");
+        assert.equal(told[0], deletions(server, "request", "huge/00000")[0], "the revision is delivered from its first event");
+        assert.equal(hasMore, until === 1, "only the last batch has more unset");
         if (until > 1) {
           assert.deepEqual([count, told.length, new Set(told).size], [2, keys, keys]);
           await client.put("huge/after", "");

@@ -26,7 +26,7 @@ export const counterSuite: readonly ClientCase[] = [
 
       const hit = (): Promise<number> => client.increment("count/window", 1, { ttlMs: 100 });
       await hit();
-      for (let hits = 0; (await hit()) > 1; hits++) assert.ok(hits < 20_000, "a busy counter begins again");
+      for (let hits = 0; (await hit()) > 1; hits++) assert.ok(hits < 20_000, "a busy counter still expires and restarts");
     },
   },
   {

@@ -5,7 +5,7 @@ import { EngineError } from "../../errors.ts";
 export const code =
   (expected: string) =>
   (error: unknown): true => {
-    assert.ok(EngineError.is(error), `it must be an EngineError, not ${String(error)}`);
+    assert.ok(EngineError.is(error), `expected an EngineError, got ${String(error)}`);
     assert.equal(error.code, expected, error.message);
     return true;
   };

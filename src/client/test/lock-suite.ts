@@ -23,7 +23,7 @@ export const lockSuite: readonly ClientCase[] = [
       await queued(client, "scheme", 1);
       const { signal } = lock;
       const released = lock.release();
-      assert.ok(signal.aborted, "the signal aborts before the release has left");
+      assert.ok(signal.aborted, "the signal aborts before the release is sent");
       await released;
       await lock.release();
       assert.equal(lock.remainingMs(), 0);

@@ -73,7 +73,7 @@ export const transactionSuite: readonly ClientCase[] = [
       assert.equal(
         await holds({ key: "cmp/none", value: { not: "x" } }),
         false,
-        "nothing can be said of the value of what is not there",
+        "a value comparison on a missing key is always false",
       );
       assert.equal(await holds({ key: "cmp/a", value: { lessThan: "n" } }), true);
       assert.equal(await holds({ key: "cmp/a", value: new Uint8Array([0x6d]) }), true);
@@ -103,7 +103,7 @@ export const transactionSuite: readonly ClientCase[] = [
       assert.ok(succeeded);
       const inner = results[1];
       assert.ok(inner.succeeded);
-      assert.equal(inner.results[0]?.text(), "1", "its operations see what was written before");
+      assert.equal(inner.results[0]?.text(), "1", "its operations see earlier writes");
       assert.equal(inner.results[1].prevKv, undefined);
     },
   },
@@ -271,7 +271,7 @@ export const transactionSuite: readonly ClientCase[] = [
       assert.equal(await keys({ minModRevision: revision + 1, maxModRevision: revision + 2 }), "ab");
       assert.equal(await keys({ minCreateRevision: revision + 1, maxCreateRevision: revision + 1 }), "a");
       const filtered = await client.range({ prefix: "sort/" }, { maxModRevision: revision + 2, limit: 1 });
-      assert.deepEqual([filtered.more, filtered.count], [true, 3], "what is filtered is counted");
+      assert.deepEqual([filtered.more, filtered.count], [true, 3], "count includes filtered keys");
       assert.equal(await client.count({ prefix: "sort/" }, { revision }), 1);
     },
   },

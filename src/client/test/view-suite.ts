@@ -21,7 +21,7 @@ export const viewSuite: readonly ClientCase[] = [
       await view.at((await client.txn({ success: [{ delete: "view/a" }, { put: "view/b", value: "b" }] })).revision);
       assert.deepEqual([view.get("view/a"), view.get("view/b")?.text(), view.size], [undefined, "b", 4]);
       assert.deepEqual(texts(view.range({ start: "view/b", end: keys[2]! })), ["b", "1"]);
-      assert.deepEqual(texts(before), ["0", "1", "2", "3"], "a loop stays at the revision at which it began");
+      assert.deepEqual(texts(before), ["0", "1", "2", "3"], "an iterator stays at the revision at which it was created");
       const elsewhere = await client.put("beside-the-view", "");
       // Only a progress notification can advance a view past its last change. Older etcd versions
       // reject the request.

@@ -45,7 +45,7 @@ export class LocalWatch implements Watch, WatchReader {
 
   readonly #onAbort = (): void => {
     const reason: unknown = this.#signal?.reason;
-    this.#finish(new EngineError("ABORTED", "the watch was aborted by its signal", { reason }, { cause: reason }));
+    this.#finish(new EngineError("ABORTED", "watch was aborted", { reason }, { cause: reason }));
   };
 
   ready(): Promise<{ readonly revision: Revision }> {
@@ -70,7 +70,7 @@ export class LocalWatch implements Watch, WatchReader {
 
   [Symbol.asyncIterator](): AsyncIterator<WatchBatch> {
     if (this.#iterated)
-      throw new EngineError("INVALID_ARGUMENT", "a watch may be iterated once", {
+      throw new EngineError("INVALID_ARGUMENT", "a watch can be iterated only once", {
         argument: "watch",
         reason: "already iterated",
       });
@@ -157,7 +157,7 @@ export class LocalWatch implements Watch, WatchReader {
   }
 
   onCompacted(compactRevision: Revision): void {
-    const message = `the history that the watch needs is gone: it begins at revision ${compactRevision}`;
+    const message = `revision required by the watch has been compacted: the oldest available revision is ${compactRevision}`;
     this.#finish(new EngineError("COMPACTED", message, { compactRevision }));
   }
 
@@ -183,8 +183,6 @@ export class LocalWatch implements Watch, WatchReader {
   }
 
   #endError(): EngineError {
-    return this.#ended === "closed" || this.#ended === undefined
-      ? new EngineError("CLOSED", "the watch is closed", {})
-      : this.#ended;
+    return this.#ended === "closed" || this.#ended === undefined ? new EngineError("CLOSED", "watch is closed", {}) : this.#ended;
   }
 }

@@ -193,7 +193,7 @@ test("credit for consumed events is returned after a short delay, or immediately
   assert.ok(read >= 512 && read < 512 + costBytes);
   assert.deepEqual(credits(posted)[1], { kind: "watchCredit", watches: [2], bytes: [read] });
   await timers();
-  assert.equal(credits(posted).length, 2, "nothing is paid twice");
+  assert.equal(credits(posted).length, 2, "no credit is returned twice");
 });
 
 test("only the latest unread progress notification is kept", async () => {

@@ -115,8 +115,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     checkFlag(initial, "initial");
     checkFlag(prevKv, "prevKv");
     checkSignal(signal);
-    if (initial && fromRevision !== undefined)
-      throw invalidArgument("initial", "a watch begins with what is there now, or at a past revision, not both");
+    if (initial && fromRevision !== undefined) throw invalidArgument("initial", "cannot be combined with fromRevision");
     const interval = toTargetInterval(target);
     const watch = new LocalWatch(signal);
     if (signal?.aborted !== true)
@@ -131,7 +130,7 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
 
   /** The error for new watches once the engine is closed. A failed node rejects them itself. */
   get ended(): EngineError | undefined {
-    return this.#context.ended ? new EngineError("CLOSED", "the engine is closed", {}) : undefined;
+    return this.#context.ended ? new EngineError("CLOSED", "engine is closed", {}) : undefined;
   }
 
   /** Whether the logs have exceeded their budget. */
@@ -146,10 +145,10 @@ export class LocalWatches implements FeedOwner, WatchRegistry {
     const { max } = this.#bound;
     if (this.count >= max) {
       const limit = { limit: "watchersMax", max, retryAfterMs: RETRY_MS };
-      return new EngineError("OVERLOADED", `this thread already has ${max} watches`, limit);
+      return new EngineError("OVERLOADED", `too many watches on this thread (limit ${max})`, limit);
     }
     const count = ++this.count;
-    if (this.#bound.isDue(count)) this.#warn("this thread is near its limit of watches", { count, max });
+    if (this.#bound.isDue(count)) this.#warn("watch count on this thread is approaching its limit", { count, max });
     return undefined;
   }
 

@@ -109,7 +109,7 @@ export class CommandError extends Error {
   readonly refusal: Refusal;
 
   constructor(refusal: Refusal) {
-    super(`refused: ${refusal.code}`);
+    super(`command rejected: ${refusal.code}`);
     this.name = "CommandError";
     this.refusal = refusal;
   }

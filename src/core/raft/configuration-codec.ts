@@ -43,7 +43,7 @@ export function isMemberName(name: unknown): name is string {
 
 /** Encodes a configuration, which must be well-formed. The caller prepends the log entry header. */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
-  assert(isWellFormed(configuration), "only a well-formed configuration is encoded");
+  assert(isWellFormed(configuration), "an encoded configuration must be well-formed");
   const writer = new Writer(new Uint8Array(encodedBytes(configuration)));
   writer.u8(CONFIGURATION_VERSION);
   writer.u8(configuration.featureLevel - 1);

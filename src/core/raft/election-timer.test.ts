@@ -8,7 +8,7 @@ test("followers that lose their connection to the leader stagger their campaigns
   const [b, c] = [cluster.member("B"), cluster.member("C")];
   const drawn = b.raft.nextDeadline();
   b.raft.onLinkBroken(c.id);
-  assert.equal(b.raft.nextDeadline(), drawn, "the link to another follower does not count");
+  assert.equal(b.raft.nextDeadline(), drawn, "a broken connection to another follower has no effect");
   for (const { raft } of [b, c]) raft.onLinkBroken(idOf("A"));
   assert.deepEqual([b.raft.nextDeadline() - b.now, c.raft.nextDeadline() - c.now], [1_025, 1_125]);
   cluster.advance(1_025);

@@ -110,11 +110,15 @@ test("the log matches an array, and reports as persisted only what is on disk", 
         const entry = log.entryAt(index);
         if (entry !== undefined) assert.equal(entry, model.entryAt(index));
         if (index > log.persistedIndex && index <= model.lastIndex)
-          assert.ok(entry !== undefined, `${index} is not on disk, so in memory`);
+          assert.ok(entry !== undefined, `entry ${index} is not persisted, so it must be in memory`);
         if (index > BASE.lastIncludedIndex && index <= log.persistedIndex) {
           // The entry must also survive every in-flight write.
           for (const disk of [model.disk, ...model.writes]) {
-            assert.equal(disk[index - BASE.lastIncludedIndex - 1], model.entryAt(index), `${index} is called persisted`);
+            assert.equal(
+              disk[index - BASE.lastIncludedIndex - 1],
+              model.entryAt(index),
+              `entry ${index} is reported as persisted`,
+            );
           }
         }
       }
@@ -150,7 +154,7 @@ test("entries are evicted from memory only above the limit, oldest first, and on
   log.release(7, 850);
   assert.deepEqual([log.memoryFirst, log.memoryBytes], [6, 800]);
   log.release(7, 0);
-  assert.equal(log.memoryFirst, 8, "7 is the last that was applied");
+  assert.equal(log.memoryFirst, 8, "7 is the last applied index");
   assert.deepEqual(log.slice(7, 13, 1_000), []);
   assert.deepEqual(
     log.slice(8, 13, 250).map(({ index }) => index),

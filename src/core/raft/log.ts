@@ -56,8 +56,8 @@ export class RaftLog {
 
   constructor(recovered: RecoveredLog) {
     const { base, firstIndex, lastIndex, terms, tail } = recovered;
-    assert(firstIndex >= 1 && firstIndex <= base.lastIncludedIndex + 1, "the recovered log begins at or below its base");
-    assert(lastIndex >= base.lastIncludedIndex, "the recovered log reaches its base");
+    assert(firstIndex >= 1 && firstIndex <= base.lastIncludedIndex + 1, "the recovered log must start at or before its base");
+    assert(lastIndex >= base.lastIncludedIndex, "the recovered log must reach its base");
     this.#firstIndex = firstIndex;
     this.#lastIndex = lastIndex;
     this.#persistedIndex = lastIndex;
@@ -67,8 +67,8 @@ export class RaftLog {
     for (const run of terms) {
       const last = this.#runStarts.length - 1;
       if (last >= 0) {
-        assert(run.index > (this.#runStarts[last] as number), "recovered term runs ascend by index");
-        assert(run.term >= (this.#runTerms[last] as number), "recovered terms never go down");
+        assert(run.index > (this.#runStarts[last] as number), "recovered term runs must be in ascending index order");
+        assert(run.term >= (this.#runTerms[last] as number), "recovered terms must not decrease");
         if (run.term === this.#runTerms[last]) continue;
       }
       this.#runStarts.push(run.index);
@@ -76,18 +76,21 @@ export class RaftLog {
     }
     assert(
       this.#runStarts.length > 0 && (this.#runStarts[0] as number) <= firstIndex - 1,
-      "the recovered term runs cover the base",
+      "the recovered term runs must cover the base",
     );
-    assert(tail.length > 0 || lastIndex === base.lastIncludedIndex, "the last entry behind the base is recovered");
+    assert(
+      tail.length > 0 || lastIndex === base.lastIncludedIndex,
+      "the recovered tail must include the last entry after the base",
+    );
     for (const [i, entry] of tail.entries()) {
       assert(
         entry.index === this.#memoryFirst + i && entry.term === this.termAt(entry.index),
-        "the recovered tail agrees with its terms",
+        "the recovered tail must match the term runs",
       );
       this.#entries.push(entry);
       this.#memoryBytes += entry.record.byteLength;
     }
-    assert(this.termAt(base.lastIncludedIndex) === base.lastIncludedTerm, "the recovered log agrees with its base");
+    assert(this.termAt(base.lastIncludedIndex) === base.lastIncludedTerm, "the recovered log must match the term of its base");
   }
 
   get firstIndex(): number {
@@ -154,8 +157,8 @@ export class RaftLog {
   }
 
   append(entry: Entry): void {
-    assert(entry.index === this.#lastIndex + 1, "entries are appended without a gap");
-    assert(entry.term >= this.lastTerm, "terms never go down along the log");
+    assert(entry.index === this.#lastIndex + 1, "appended entries must be contiguous");
+    assert(entry.term >= this.lastTerm, "terms must not decrease along the log");
     if (entry.term !== this.lastTerm) {
       this.#runStarts.push(entry.index);
       this.#runTerms.push(entry.term);
@@ -169,7 +172,7 @@ export class RaftLog {
 
   /** Removes the entry at `from` and all that follow it. */
   truncate(from: number): void {
-    assert(from >= this.#firstIndex && from <= this.#lastIndex, "truncated entries are in the log");
+    assert(from >= this.#firstIndex && from <= this.#lastIndex, "the truncation index must be within the log");
     const memoryFrom = Math.max(from, this.#memoryFirst);
     for (let index = memoryFrom; index <= this.#lastIndex; index++) {
       const bytes = (this.#entries[this.#head + index - this.#memoryFirst] as Entry).record.byteLength;
@@ -229,7 +232,7 @@ export class RaftLog {
     while (this.#settledIndex < index) {
       this.#settledIndex++;
       const entry = this.entryAt(this.#settledIndex);
-      assert(entry !== undefined, "an entry stays in memory until it is committed and persisted");
+      assert(entry !== undefined, "an entry must stay in memory until it is committed and persisted");
       this.#unsettledBytes -= entry.record.byteLength;
     }
   }
@@ -246,7 +249,7 @@ export class RaftLog {
   /** Records that the log on disk now starts after this index. */
   discard(through: number): void {
     if (through < this.#firstIndex) return;
-    assert(through < this.#unsavedFrom, "only entries that were handed to the disk are discarded");
+    assert(through < this.#unsavedFrom, "only entries submitted to the disk may be discarded");
     // A snapshot on disk covers these entries, even if their own write is unconfirmed.
     this.#persistedIndex = Math.max(this.#persistedIndex, through);
     this.settle(through);

@@ -38,16 +38,16 @@ export function isJoint(configuration: Configuration): boolean {
  * changes, except that a learner recorded without one may be assigned one once.
  */
 export function changeConfiguration(current: Configuration, change: ConfigurationChange): Configuration | string {
-  if (isJoint(current)) return "a change of membership is under way";
+  if (isJoint(current)) return "a membership change is already in progress";
   if (change.voters.length === 0) return "a cluster needs at least one voter";
   const wanted = [...change.voters, ...change.learners];
-  if (wanted.length > MEMBERS_MAX) return `more than ${MEMBERS_MAX} members`;
-  if (!wanted.every(isMemberId)) return "a member id is not 16 lower-case hex digits";
-  if (new Set(wanted).size !== wanted.length) return "a member is named twice";
+  if (wanted.length > MEMBERS_MAX) return `a cluster cannot have more than ${MEMBERS_MAX} members`;
+  if (!wanted.every(isMemberId)) return "member IDs must be 16 lowercase hex digits";
+  if (new Set(wanted).size !== wanted.length) return "duplicate member ID";
   const recordOf = new Map<MemberId, MemberRecord>();
   for (const member of change.members) {
     if (!isMemberRecord(member)) return `the record of member ${String(member.id)} is too long or malformed`;
-    if (recordOf.has(member.id)) return `member ${member.id} has two records`;
+    if (recordOf.has(member.id)) return `duplicate record for member ${member.id}`;
     recordOf.set(member.id, member);
   }
   if (recordOf.size !== wanted.length || !wanted.every((id) => recordOf.has(id))) return "each member needs exactly one record";
@@ -55,7 +55,7 @@ export function changeConfiguration(current: Configuration, change: Configuratio
     const next = recordOf.get(member.id);
     const isClaimed = member.incarnation === "" && current.learners.includes(member.id);
     if (next !== undefined && next.incarnation !== member.incarnation && !isClaimed)
-      return `member ${member.id} was recorded with another incarnation`;
+      return `member ${member.id} is registered with a different incarnation`;
   }
   // Two processes that both claim to be this member could each cast its vote.
   const absent = change.voters.find((id) => recordOf.get(id)?.incarnation === "");
@@ -70,10 +70,10 @@ export function changeConfiguration(current: Configuration, change: Configuratio
   for (const member of current.members) {
     if (outgoing.includes(member.id) && !recordOf.has(member.id)) recordOf.set(member.id, member);
   }
-  if (recordOf.size > MEMBERS_MAX) return `more than ${MEMBERS_MAX} members`;
+  if (recordOf.size > MEMBERS_MAX) return `a cluster cannot have more than ${MEMBERS_MAX} members`;
   const members = [...recordOf.values()].sort((a, b) => (a.id < b.id ? -1 : 1));
   const next: Configuration = { ...current, incoming, outgoing, learners, learnersNext, members };
-  assert(isWellFormed(next), "a change leads to a well-formed configuration");
+  assert(isWellFormed(next), "a membership change must produce a well-formed configuration");
   return next;
 }
 
@@ -104,9 +104,9 @@ export interface AddressChange {
  * stale their view is.
  */
 export function changeAddresses(current: Configuration, id: MemberId, change: AddressChange): Configuration | string {
-  if (isJoint(current)) return "a change of membership is under way";
+  if (isJoint(current)) return "a membership change is already in progress";
   const member = current.members.find((record) => record.id === id);
-  if (member === undefined) return `member ${id} is not a member`;
+  if (member === undefined) return `member ${id} not found`;
   const next = { ...member, ...change };
   if (!isMemberRecord(next)) return `the record of member ${id} is too long or malformed`;
   return { ...current, members: current.members.map((record) => (record.id === id ? next : record)) };
@@ -117,15 +117,15 @@ export function changeAddresses(current: Configuration, id: MemberId, change: Ad
  * rejected. The caller must have verified that all members support the level.
  */
 export function raiseFeatureLevel(current: Configuration, featureLevel: number): Configuration | string {
-  if (isJoint(current)) return "a change of membership is under way";
+  if (isJoint(current)) return "a membership change is already in progress";
   if (!isFeatureLevel(featureLevel) || featureLevel <= current.featureLevel)
-    return `feature level ${featureLevel} cannot follow ${current.featureLevel}`;
+    return `cannot raise the feature level from ${current.featureLevel} to ${featureLevel}`;
   return { ...current, featureLevel };
 }
 
 /** Returns C_new of a joint configuration. */
 export function leaveJoint(joint: Configuration): Configuration {
-  assert(isJoint(joint), "a configuration that is left is joint");
+  assert(isJoint(joint), "leaveJoint() requires a joint configuration");
   const learners = [...joint.learners, ...joint.learnersNext].sort();
   const members = joint.members.filter((member) => joint.incoming.includes(member.id) || learners.includes(member.id));
   return { ...joint, outgoing: [], learners, learnersNext: [], members };
@@ -168,7 +168,7 @@ export class ConfigurationHistory {
   }
 
   append(index: number, configuration: Configuration): void {
-    assert(index > this.latestIndex, "configurations are appended in order");
+    assert(index > this.latestIndex, "configurations must be appended in index order");
     this.#held.push({ index, configuration });
     this.latest = configuration;
   }
@@ -180,7 +180,7 @@ export class ConfigurationHistory {
   truncate(from: number): void {
     while (this.#held.length > 1 && this.latestIndex >= from) this.#held.pop();
     this.latest = this.at(from);
-    assert(this.latestIndex < from, "the base configuration is never truncated");
+    assert(this.latestIndex < from, "the base configuration must not be truncated");
   }
 
   /** Returns the configuration in effect at an index, or the oldest known one if the index precedes it. */

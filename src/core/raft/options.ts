@@ -104,7 +104,13 @@ export function resolveTiming(timing: RaftTiming): Required<RaftTiming> {
 /** Fills in the defaults. Each limit must allow at least one message or byte. */
 export function resolveRaftLimits(limits: Partial<RaftLimits> = {}): RaftLimits {
   const resolved = { ...DEFAULT_LIMITS, ...limits };
-  assert(resolved.inflightMessagesMax >= 1 && resolved.inflightBytesMax >= 1, "the bounds allow at least one message in flight");
-  assert(resolved.appendBytesMax >= 1 && resolved.uncommittedBytesMax >= 1, "the bounds allow sending and proposing");
+  assert(
+    resolved.inflightMessagesMax >= 1 && resolved.inflightBytesMax >= 1,
+    "inflightMessagesMax and inflightBytesMax must be at least 1",
+  );
+  assert(
+    resolved.appendBytesMax >= 1 && resolved.uncommittedBytesMax >= 1,
+    "appendBytesMax and uncommittedBytesMax must be at least 1",
+  );
   return resolved;
 }

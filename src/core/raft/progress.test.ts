@@ -16,7 +16,7 @@ test("the ring is full at its message or byte limit, and frees what is acknowled
     assert.deepEqual([inflight.messages, inflight.bytes], [0, 0]);
   }
   inflight.add(1, 500);
-  assert.equal(inflight.full, true, "one message may be larger than the bound");
+  assert.equal(inflight.full, true, "a single message may exceed the limit");
 });
 
 test("a probe never starts below the match index", () => {

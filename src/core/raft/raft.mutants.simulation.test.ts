@@ -29,14 +29,14 @@ interface Canary {
 
 const CANARIES: readonly Canary[] = [
   {
-    bug: "a completion counts although what it wrote was replaced",
+    bug: "a write completion counts although its entries were replaced",
     file: "log.js",
     replace: "const through = Math.min(index, write.validThrough);",
     by: "const through = index;",
     story: stories.lateCompletion,
   },
   {
-    bug: "a vote is answered before it is on disk",
+    bug: "a vote is granted before it is persisted",
     file: "state.js",
     replace: "(waits ?",
     by: `(waits && message.kind !== "RequestVoteReply" ?`,
@@ -49,7 +49,7 @@ const CANARIES: readonly Canary[] = [
     by: "false",
   },
   {
-    bug: "the own vote counts before it is on disk",
+    bug: "a candidate counts its own vote before it is persisted",
     file: "election.js",
     replace: "requestVotes(state, false);",
     by: "requestVotes(state, false); state.election.votes.set(state.id, true); countVotes(state);",
@@ -63,13 +63,13 @@ const CANARIES: readonly Canary[] = [
     story: stories.figure8,
   },
   {
-    bug: "one half of a joint configuration is forgotten",
+    bug: "commitment ignores one half of a joint configuration",
     file: "quorum.js",
     replace: "return Math.min(incoming, agreedInHalf(configuration.outgoing, valueOf));",
     by: "return incoming;",
   },
   {
-    bug: "one half of a joint configuration has no say in elections",
+    bug: "elections ignore one half of a joint configuration",
     file: "quorum.js",
     replace: `configuration.outgoing.length === 0 ? "won"`,
     by: `true ? "won"`,
@@ -82,47 +82,47 @@ const CANARIES: readonly Canary[] = [
     by: "agreedValue({ ...state.configuration, incoming: state.configuration.members.map((member) => member.id) },",
   },
   {
-    bug: "a restarted member forgets the promise that leases rest on",
+    bug: "a restarted member forgets the promise that leader leases rely on",
     file: "state.js",
     replace: "new ElectionState(now + this.timing.electionTimeoutMs)",
     by: "new ElectionState(0)",
     story: stories.restartKeepsPromise,
   },
   {
-    bug: "a lease is taken again after TimeoutNow",
+    bug: "the leader lease is reacquired after TimeoutNow",
     file: "leader-lease.js",
     replace: "state.lease.forfeitedTerm = state.term;",
     by: "",
   },
   {
-    bug: "a suspension goes unnoticed",
+    bug: "a suspend is not detected",
     file: "leader-lease.js",
     replace: "if (known !== undefined)\n        dropLease(state);",
     by: "",
     story: stories.suspensionEndsLease,
   },
   {
-    bug: "a lease counts from when its round was confirmed",
+    bug: "the leader lease starts when its round is confirmed",
     file: "leader-lease.js",
     replace: "Math.max(state.lease.confirmedSentAt, sentAt)",
     by: "state.now",
     story: stories.leaseFromSendTime,
   },
   {
-    bug: "a read is answered before the leader has committed in its term",
+    bug: "a read is served before the leader has committed in its term",
     file: "read-index.js",
     replace: "if (!state.ready)\n            return;",
     by: "",
   },
   {
-    bug: "a read is answered by a round that was sent before it",
+    bug: "a read is confirmed by a round sent before it arrived",
     file: "read-index.js",
     replace: "const round = ++state.round;",
     by: "const round = batches.length > 0 ? state.round : ++state.round;",
     story: stories.readNeedsItsOwnRound,
   },
   {
-    bug: "a vote goes to a candidate whose log is behind",
+    bug: "a vote is granted to a candidate with a stale log",
     file: "election.js",
     replace: "const granted = upToDate && ",
     by: "const granted = ",
@@ -135,7 +135,7 @@ const CANARIES: readonly Canary[] = [
     story: stories.acknowledgesWhatIsCovered,
   },
   {
-    bug: "a heartbeat commits what the follower does not hold yet",
+    bug: "a heartbeat commits entries that the follower lacks",
     file: "read-index.js",
     replace: "Math.min(progress.matchIndex, leaderCommitIndex)",
     by: "leaderCommitIndex",
@@ -149,13 +149,13 @@ const CANARIES: readonly Canary[] = [
     story: stories.configurationRollsBack,
   },
   {
-    bug: "a new leader does not trust what it inherits, and never leaves a joint configuration",
+    bug: "a new leader never leaves an inherited joint configuration",
     file: "commit.js",
     replace: "isJoint(state.configuration) && state.commitIndex",
     by: "isJoint(state.configuration) && state.log.termAt(state.configurations.latestIndex) === state.term && state.commitIndex",
   },
   {
-    bug: "a member that C_new leaves out does not campaign while it is still needed",
+    bug: "a member excluded from C_new does not campaign while it is still needed",
     file: "election.js",
     replace: "return latestIndex > state.commitIndex && previous !== undefined && isVoter(previous, state.id);",
     by: "return false;",
@@ -206,6 +206,6 @@ for (const [i, canary] of CANARIES.entries()) {
         return;
       }
     }
-    assert.fail(`${SCHEDULES_MAX} schedules did not notice`);
+    assert.fail(`${SCHEDULES_MAX} schedules did not detect the mutant`);
   });
 }

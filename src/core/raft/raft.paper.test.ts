@@ -170,7 +170,7 @@ test("5.2: a candidate wins only with a majority of the voters", () => {
   };
   a.step(vote("B"));
   a.step(vote("B"));
-  assert.equal(a.raft.role, "candidate", "A has two of five votes: its own and B's, which came twice");
+  assert.equal(a.raft.role, "candidate", "A has two of five votes: its own and B's, which was duplicated");
   a.step(vote("C"));
   assert.equal(a.raft.role, "leader");
 });
@@ -182,7 +182,7 @@ test("5.2: a member votes for at most one candidate per term, first come, first 
   assert.equal(
     (replyTo(member, requestVote("B", 1, { index: 0, term: 0 })) as RequestVoteReply).granted,
     true,
-    "a repeated request of the same candidate is granted again",
+    "a repeated request from the same candidate is granted again",
   );
 });
 
@@ -397,7 +397,7 @@ test("5.3: log backtracking skips whole conflicting terms", () => {
   const a = cluster.elect("A");
   cluster.settle();
   assert.deepEqual(termsOf(cluster.member("B")), termsOf(a));
-  assert.ok(refusals <= 3, `${refusals} refusals`);
+  assert.ok(refusals <= 3, `${refusals} rejections`);
 });
 
 test("5.4.1: a vote is granted only to a candidate whose log is at least as up to date", () => {
@@ -546,7 +546,7 @@ test("6: a member that hears from a leader neither votes for a candidate nor ado
   b.step({ ...requestVote("C", 7, { index: 99, term: 6 }), to: b.id });
   assert.equal(b.raft.term, 1);
   b.step({ ...requestVote("C", 7, { index: 99, term: 6 }, { transfer: true }), to: b.id });
-  assert.equal(b.raft.term, 7, "an election that the leader has asked for is not disregarded");
+  assert.equal(b.raft.term, 7, "an election started by a leadership transfer is not ignored");
 });
 
 test("6, thesis 4.2.3: a newly started member rejects votes for one election timeout", () => {
@@ -636,7 +636,7 @@ test("7: a member whose state machine has diverged accepts a snapshot that its l
   assert.equal(member.raft.pendingSnapshot, undefined);
   member.raft.wantsState = true;
   offer(metaAt(2));
-  assert.equal(member.raft.pendingSnapshot, undefined, "it is behind what was applied");
+  assert.equal(member.raft.pendingSnapshot, undefined, "the snapshot is behind the applied index");
   offer(metaAt(3));
   assert.deepEqual(member.raft.beginSnapshotInstall(metaAt(3)), { resetLog: false });
   member.raft.onSnapshotInstalled(metaAt(3), false);

@@ -28,7 +28,7 @@ test("the properties of figure 3 hold under random faults, and the healed cluste
   fc.assert(property, { numRuns: RUNS, seed, interruptAfterTimeLimit: 120_000, includeErrorInReport: true });
   // Guard against vacuous schedules in which nothing happens.
   assert.ok(total.committed > RUNS * 5, `entries committed: ${total.committed}`);
-  assert.ok(total.changes > RUNS / 10, `memberships changed: ${total.changes}`);
-  assert.ok(total.reads > RUNS, `reads answered: ${total.reads}`);
-  assert.ok(total.leases > RUNS * 10, `turns with a leader lease: ${total.leases}`);
+  assert.ok(total.changes > RUNS / 10, `membership changes: ${total.changes}`);
+  assert.ok(total.reads > RUNS, `reads served: ${total.reads}`);
+  assert.ok(total.leases > RUNS * 10, `iterations with a leader lease: ${total.leases}`);
 });

@@ -286,7 +286,7 @@ test("a long-silent member gets no entries or snapshot until it responds again",
   a.raft.onUnreachable(idOf("D"));
   writeFor(1_000);
   const { disk } = cluster.member("D");
-  assert.equal(disk.base.lastIncludedIndex, 0, "it got no snapshot");
+  assert.equal(disk.base.lastIncludedIndex, 0, "no snapshot was sent");
   for (let i = 0; i < 5; i++) {
     cluster.advance(50);
     cluster.settle();
@@ -405,10 +405,10 @@ test("a restarted member counts elapsed time on the same machine, but not on ano
   assert.equal(
     readingSince(mark, 3, { ...here, origin: "another" }),
     undefined,
-    "the clock belongs to another machine, or to an earlier start of this one",
+    "the clock belongs to another machine, or to an earlier boot of this one",
   );
   assert.equal(readingSince(mark, 4, here), undefined, "another leader's clock may be behind");
-  assert.equal(readingSince(mark, 3, { ...here, now: 900 }), undefined, "a clock that went back has been restarted");
+  assert.equal(readingSince(mark, 3, { ...here, now: 900 }), undefined, "a clock that moved backward was restarted");
   assert.equal(
     readingSince({ ...mark, origin: "" }, 3, { ...here, origin: "" }),
     undefined,
@@ -417,17 +417,17 @@ test("a restarted member counts elapsed time on the same machine, but not on ano
   assert.equal(
     readingSince(mark, 3, { ...here, wallNow: 99_000_000 }),
     45_000.25,
-    "setting the wall clock forward ends no lease",
+    "setting the wall clock forward expires no lease",
   );
   assert.equal(
     readingSince(mark, 3, { ...here, now: 900_000 }),
     45_001,
-    "the monotonic clock may be that of a copied machine, so the wall clock bounds the time",
+    "the monotonic clock may belong to a cloned machine, so the wall clock limits the elapsed time",
   );
   assert.equal(
     readingSince(mark, 3, { ...here, wallNow: 8_000_000 }),
     undefined,
-    "a wall clock that was set back cannot bound the time",
+    "a wall clock that was set back cannot limit the elapsed time",
   );
   assert.equal(
     markOf(

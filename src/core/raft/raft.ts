@@ -386,9 +386,9 @@ export class Raft {
   #configurationRefusal(): string | undefined {
     const state = this.#state;
     if (state.role !== "leader") return "this member is not the leader";
-    if (state.transfer !== undefined) return "a transfer of leadership is under way";
-    if (!state.ready) return "the leader has not committed an entry of its own term yet";
-    return state.configurations.latestIndex > state.commitIndex ? "a change of membership is under way" : undefined;
+    if (state.transfer !== undefined) return "a leadership transfer is in progress";
+    if (!state.ready) return "the leader has not yet committed an entry in its term";
+    return state.configurations.latestIndex > state.commitIndex ? "a membership change is already in progress" : undefined;
   }
 
   #appendChange(next: Configuration | string): string | undefined {
@@ -535,7 +535,7 @@ export class Raft {
   onDiscarded(through: number): void {
     const { log, configurations } = this.#state;
     if (through < log.firstIndex) return;
-    assert(through <= this.#state.commitIndex, "only committed entries are discarded");
+    assert(through <= this.#state.commitIndex, "only committed entries may be discarded");
     log.discard(through);
     configurations.discard(through);
     this.#state.flushNeeded = true;

@@ -24,7 +24,7 @@ function writing(voters: string, learners = ""): { cluster: TestCluster; leader:
     cluster.settle();
     return sent.map(({ to }) => letterOf(to)).join("");
   };
-  assert.equal(write(), (voters + learners).slice(1), "the first write after a pause goes to all");
+  assert.equal(write(), (voters + learners).slice(1), "the first write after an idle period is sent to all members");
   return { cluster, leader, write };
 }
 
@@ -115,7 +115,7 @@ test("a leader awaits its disk only once a follower has acknowledged, and a foll
   leader.advance(BATCH_DELAY_MS);
   leader.propose("y");
   deliver();
-  assert.equal(b.raft.awaitsDisk, true, "B has heard of the commit, and its store waits for its log");
+  assert.equal(b.raft.awaitsDisk, true, "B has learned of the commit, and its store waits for its log");
 });
 
 test("followers learn immediately of the first commit after an idle period, but not of the next", () => {

@@ -26,7 +26,7 @@ export function becomeFollower(state: RaftState, term: number, leader: MemberId 
 
 /** Starts a pre-vote. The term does not change. */
 export function becomePreCandidate(state: RaftState): void {
-  assert(state.role !== "leader", "a leader does not campaign");
+  assert(state.role !== "leader", "a leader must not campaign");
   leaveRole(state);
   state.role = "preCandidate";
   state.leader = undefined;
@@ -36,7 +36,7 @@ export function becomePreCandidate(state: RaftState): void {
 
 /** Starts a new term and votes for this member (Raft 5.2). The vote counts once it is persisted. */
 export function becomeCandidate(state: RaftState, transfer: boolean): void {
-  assert(state.role !== "leader", "a leader does not campaign");
+  assert(state.role !== "leader", "a leader must not campaign");
   leaveRole(state);
   state.role = "candidate";
   state.leader = undefined;
@@ -47,7 +47,7 @@ export function becomeCandidate(state: RaftState, transfer: boolean): void {
 
 /** Makes a candidate that has won its election the leader. */
 export function becomeLeader(state: RaftState): void {
-  assert(state.role === "candidate" && state.votedFor === state.id, "only a candidate that voted for itself becomes leader");
+  assert(state.role === "candidate" && state.votedFor === state.id, "only a candidate that voted for itself may become leader");
   leaveRole(state);
   state.role = "leader";
   state.leader = state.id;
@@ -71,7 +71,7 @@ export function appendOwn(
   kind: EntryKind,
   configuration: Configuration | undefined,
 ): Entry {
-  assert(state.role === "leader", "only a leader appends entries of its own");
+  assert(state.role === "leader", "only the leader may append its own entries");
   const clockMs = state.leaseClock.now(state.now);
   const { featureLevel } = configuration ?? state.configuration;
   const entry = sealEntry(record, { index: state.log.lastIndex + 1, term: state.term, clockMs, kind, featureLevel });

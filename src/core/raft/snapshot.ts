@@ -56,14 +56,17 @@ export function onSnapshotInstalled(state: RaftState, meta: SnapshotMeta, logRes
   state.installingSnapshot = false;
   state.wantsState = false;
   if (logReset) {
-    assert(state.role !== "leader" && index >= state.commitIndex, "a snapshot takes the place of nothing that is committed");
+    assert(state.role !== "leader" && index >= state.commitIndex, "a snapshot must not discard later committed entries");
     state.log.reset({ index, term });
     state.configurations.reset({ index, configuration });
     state.leaseClock.onReceived(clockMs, state.now);
     state.commitTo(index);
     if (state.term < term) becomeFollower(state, term, undefined);
   } else {
-    assert(index <= state.commitIndex || state.log.termAt(index) === term, "the log that stays holds the snapshot's last entry");
+    assert(
+      index <= state.commitIndex || state.log.termAt(index) === term,
+      "a retained log must contain the snapshot's last entry",
+    );
     state.commitTo(index);
   }
   state.appliedIndex = Math.max(state.appliedIndex, index);

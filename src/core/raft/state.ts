@@ -119,7 +119,7 @@ export class RaftState {
     });
     for (const entry of recovered.configurationEntries) {
       const configuration = configurationOf(entry);
-      assert(configuration !== undefined, "a configuration entry of the recovered log can be decoded");
+      assert(configuration !== undefined, "recovered configuration entries must be decodable");
       this.configurations.append(entry.index, configuration);
     }
     const last = recovered.tail.at(-1);
@@ -159,8 +159,11 @@ export class RaftState {
   }
 
   setVote(term: number, votedFor: MemberId | undefined): void {
-    assert(term >= this.term, "the term never goes down");
-    assert(term > this.term || this.votedFor === undefined || votedFor === this.votedFor, "one vote a term");
+    assert(term >= this.term, "the term must not decrease");
+    assert(
+      term > this.term || this.votedFor === undefined || votedFor === this.votedFor,
+      "a member must vote at most once per term",
+    );
     if (term === this.term && votedFor === this.votedFor) return;
     this.term = term;
     this.votedFor = votedFor;
@@ -210,13 +213,13 @@ export class RaftState {
 
   /** Removes a conflicting suffix of the log, and the configurations in it (Raft 5.3, 6). */
   truncate(from: number): void {
-    assert(from > this.commitIndex, "committed entries are never truncated");
+    assert(from > this.commitIndex, "committed entries must not be truncated");
     this.log.truncate(from);
     this.configurations.truncate(from);
   }
 
   commitTo(index: number): void {
-    assert(index <= this.log.lastIndex, "committed entries are in the log");
+    assert(index <= this.log.lastIndex, "the commit index must not exceed the last index");
     if (index <= this.commitIndex) return;
     this.commitIndex = index;
     this.settle();

@@ -18,10 +18,10 @@ import type { RaftState } from "./state.ts";
  */
 export function transferLeadership(state: RaftState, to: MemberId | undefined): string | undefined {
   if (state.role !== "leader") return "this member is not the leader";
-  if (state.transfer !== undefined) return to === state.transfer.to ? undefined : "a transfer of leadership is under way";
-  if (to === state.id) return "this member is the leader already";
+  if (state.transfer !== undefined) return to === state.transfer.to ? undefined : "a leadership transfer is in progress";
+  if (to === state.id) return "this member is already the leader";
   const target = to === undefined ? furthest(state) : state.progress.get(to);
-  if (target === undefined) return to === undefined ? "no other voter was heard from" : `member ${to} is not a member`;
+  if (target === undefined) return to === undefined ? "no other voter is active" : `member ${to} not found`;
   if (!isTransferTarget(state.configuration, target.id)) return `member ${target.id} is not a voter`;
   state.transfer = { to: target.id, deadline: state.now + state.timing.electionTimeoutMs, sent: false };
   state.flushNeeded = true;

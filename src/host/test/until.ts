@@ -3,7 +3,7 @@ export async function until(holds: () => boolean | Promise<boolean>, waitMsMax =
   const endMs = performance.now() + waitMsMax;
   // oxlint-disable-next-line no-await-in-loop -- looked at again and again
   while (!(await holds())) {
-    if (performance.now() > endMs) throw new Error(`this did not become true in time: ${String(holds)}`);
+    if (performance.now() > endMs) throw new Error(`timed out waiting for condition: ${String(holds)}`);
     // oxlint-disable-next-line no-await-in-loop -- looked at again and again
     await new Promise((resolve) => setImmediate(resolve));
   }

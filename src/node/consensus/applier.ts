@@ -60,15 +60,11 @@ export function readCommands(entry: Entry): EntryCommands {
   const header = readBatchHeader(payload);
   if (header === undefined) {
     // Skipping the entry would make this member diverge from those that understand it.
-    throw new EngineError(
-      "INCOMPATIBLE",
-      `entry ${entry.index} holds a batch that this version does not know: update this member`,
-      {
-        what: "batch version",
-        found: String(payload[0]),
-        supported: String(BATCH_VERSION),
-      },
-    );
+    throw new EngineError("INCOMPATIBLE", `entry ${entry.index} has an unsupported batch version: upgrade this member`, {
+      what: "batch version",
+      found: String(payload[0]),
+      supported: String(BATCH_VERSION),
+    });
   }
   return {
     header,
@@ -187,7 +183,7 @@ export class Applier implements TurnPart {
   }
 
   #begin(entry: Entry): void {
-    assert(this.#current === undefined, "one entry is applied at a time");
+    assert(this.#current === undefined, "the previous entry must be finished before the next begins");
     assert(entry.index === this.#state.appliedIndex + 1, "entries are applied in order, without gaps");
     assert(entry.index <= this.#options.raft.commitIndex, "only committed entries are applied");
     if (entry.term > this.#term) {
@@ -213,7 +209,7 @@ export class Applier implements TurnPart {
   #finish({ entry, wanted }: { readonly entry: Entry; readonly wanted: BatchHeader | undefined }): void {
     this.#current = undefined;
     this.#options.copyLag?.onApplied(entry.record.byteLength);
-    assert(this.#state.appliedIndex === entry.index, "the state machine has applied the entry that it was given");
+    assert(this.#state.appliedIndex === entry.index, "the applied index must match the entry just applied");
     if (wanted !== undefined) this.#options.onResults(wanted, this.#state.results());
     if (entry.kind === "configuration") this.#options.onConfiguration();
     this.#options.raft.onApplied(entry.index);

@@ -149,7 +149,7 @@ test("the first write has no session, and writes after the session opens are num
   const [, , second, third, fourth] = member.sessions;
   assert.deepEqual(member.sessions.slice(0, 2), [undefined, undefined]);
   assert.deepEqual([second?.sequence, second?.acked, third?.sequence, third?.acked], [1, 0, 4, 0]);
-  assert.deepEqual([fourth?.sequence, fourth?.acked], [6, 5], "the answered writes are acknowledged");
+  assert.deepEqual([fourth?.sequence, fourth?.acked], [6, 5], "completed writes are acknowledged");
 });
 
 for (const isInSnapshot of [true, false]) {
@@ -165,7 +165,7 @@ for (const isInSnapshot of [true, false]) {
     member.go();
     assert.deepEqual(member.failures, []);
     assert.deepEqual([member.revisionsOf(2), member.revisionsOf(3)], [[3, 4], [5]]);
-    assert.deepEqual(member.sessions[2], member.sessions[3], "the repeated batch has the same numbers");
+    assert.deepEqual(member.sessions[2], member.sessions[3], "the retried batch has the same sequence numbers");
     assert.equal(member.kv.revision, 5);
   });
 }

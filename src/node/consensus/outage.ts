@@ -23,7 +23,7 @@ export class Outage {
   /** Returns the error to fail the call with immediately, or undefined if it may wait. */
   refusal(call: ToNode, now: number): EngineError | undefined {
     if (this.#since === undefined || now - this.#since <= patienceMs(call, this.#hasCaughtUp)) return undefined;
-    const message = `there has been no majority for ${Math.ceil(now - this.#since)} ms, which is longer than the call may wait`;
+    const message = `no quorum for ${Math.ceil(now - this.#since)} ms, which exceeds the call's timeout`;
     const isEarly = !this.#hasCaughtUp && "consistency" in call && call.consistency === "eventual";
     return new EngineError("UNAVAILABLE", isEarly ? `${message}. ${NOT_CAUGHT_UP}` : message, { reason: "noQuorum" });
   }

@@ -126,7 +126,7 @@ test("a leader does not re-accept a batch from an earlier boot after one from a 
   proposals.onForward(FOLLOWER, forward(term, 1, 200), raft);
   proposals.onForward(FOLLOWER, forward(term, 2, 200), raft);
   proposals.poll(raft, 0);
-  assert.equal(raft.lastIndex, applied + 2, "each batch of the later opening is in the log once");
+  assert.equal(raft.lastIndex, applied + 2, "each batch of the later boot is in the log once");
   assert.deepEqual(told.acks, [
     { bootId: 100, next: 2 },
     { bootId: 200, next: 3 },
@@ -154,7 +154,7 @@ test("a leader accepts the largest batch that any member may send, even if its o
   const { lastIndex } = raft;
   proposals.onForward(FOLLOWER, forward(raft.term, 1, 100, 17 << 20), raft);
   proposals.poll(raft, 0);
-  assert.equal(raft.lastIndex, lastIndex + 1, "a refused batch would hold up all that this member forwards later");
+  assert.equal(raft.lastIndex, lastIndex + 1, "a rejected batch would block everything that this member forwards later");
 });
 
 test("lost proposals are reproposed in order, however many there are", () => {
@@ -187,7 +187,7 @@ test("the result of a batch forwarded twice does not imply that the leader recei
   proposals.poll(raft, 1_000);
   // The leader accepts batches only in order, so without batch 2 it would accept no later ones in
   // this term.
-  assert.ok(told.forwards.includes(2), `sent again: ${told.forwards.join(", ")}`);
+  assert.ok(told.forwards.includes(2), `resent: ${told.forwards.join(", ")}`);
 });
 
 test("a timed-out write is known not to be applied only if it was never proposed", () => {
@@ -262,7 +262,7 @@ test("a member limits its unapplied forwarded bytes, but always forwards urgent 
   assert.deepEqual(told.forwards, [1, 2, 3]);
   proposals.onForwardAck(encodeForwardAck({ term: raft.term, bootId: 1, isUrgent: false, next: 4 })[0]!);
   proposals.poll(raft, 1);
-  assert.equal(told.forwards.length, 3, "batches that the leader has received may still wait there");
+  assert.equal(told.forwards.length, 3, "batches that the leader has received may still be queued there");
   proposals.add(own(11, 100, true), 1);
   proposals.poll(raft, 2);
   assert.equal(told.forwards.length, 4);
@@ -286,6 +286,6 @@ test("a leader with no capacity for another member's large writes still accepts 
   assert.deepEqual(
     told.acks.map(({ next }) => next),
     [4, 2],
-    "the fourth long batch must be sent again, and the urgent one has arrived",
+    "the fourth large batch must be resent, and the urgent one was received",
   );
 });

@@ -200,7 +200,7 @@ export class Proposals implements TurnPart, PendingCalls {
     if (call.call >= 0 && this.#pendingBytes + call.record.byteLength > pendingBytesMax + reservedBytes) {
       this.#options.fail(
         call.call,
-        new EngineError("OVERLOADED", `more than ${pendingBytesMax} bytes of writes are waiting`, {
+        new EngineError("OVERLOADED", `pending writes exceed ${pendingBytesMax} bytes`, {
           limit: "pendingBytes",
           max: pendingBytesMax,
           retryAfterMs: RETRY_AFTER_QUEUE_MS,
@@ -333,7 +333,7 @@ export class Proposals implements TurnPart, PendingCalls {
         sequence,
         new EngineError(
           "UNAVAILABLE",
-          "this node took over a snapshot while the write was under way",
+          "this node installed a snapshot while the write was in flight",
           { reason: "noLeader" },
           { mayHaveApplied: true },
         ),
@@ -508,8 +508,8 @@ export class Proposals implements TurnPart, PendingCalls {
           new EngineError(
             "TIMEOUT",
             proposed
-              ? `no majority answered within ${batch.timeoutMs} ms: the write may have been applied; read before you write again`
-              : `no leader took the write within ${batch.timeoutMs} ms: nothing was changed`,
+              ? `no response from a quorum within ${batch.timeoutMs} ms: the write may have been applied; read before retrying`
+              : `no leader accepted the write within ${batch.timeoutMs} ms: nothing was changed`,
             { timeoutMs: batch.timeoutMs, waitedFor },
             { mayHaveApplied: proposed },
           ),

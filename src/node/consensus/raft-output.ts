@@ -121,7 +121,7 @@ export class RaftOutput implements TurnPart {
 
   #warnOfLostTail({ member, acknowledgedIndex }: LostTail, raft: Raft): void {
     const name = raft.configuration.members.find(({ id }) => id === member)?.name ?? member;
-    const message = "a member has lost log entries that it acknowledged; sending them again. Check that its disk honors fsync";
+    const message = "member lost log entries that it had acknowledged; resending them. Check that its disk honors fsync";
     this.#context.post({ kind: "log", level: "warn", message, fields: { member: name, acknowledgedIndex } });
   }
 
@@ -194,7 +194,7 @@ export class RaftOutput implements TurnPart {
     if (syncMs < SLOW_SYNC_MS || syncMs === this.#warnedOfMs) return;
     this.#warnedOfMs = syncMs;
     const fields = { syncMs: Math.round(syncMs) };
-    this.#context.post({ kind: "log", level: "warn", message: "a sync of the log was slow", fields });
+    this.#context.post({ kind: "log", level: "warn", message: "slow log sync", fields });
     this.#context.wake();
   }
 

@@ -20,7 +20,7 @@ test("a partitioned member serves eventual reads only while its data is within t
   assert.equal(await read(2_000), "before", "the newer write is less than two seconds old");
   await assert.rejects(read(0), { code: "TIMEOUT", mayHaveApplied: false });
   await cluster.clock.advance(2_000);
-  assert.equal(await read(undefined), "before", "without a limit, the answer may have any age");
+  assert.equal(await read(undefined), "before", "without a limit, the result may be arbitrarily stale");
   await assert.rejects(read(2_000), { code: "TIMEOUT" });
   cluster.heal();
   assert.equal(await read(2_000, 20_000), "after");

@@ -17,7 +17,7 @@ test("held reads do not request a node iteration", () => {
   const read = { call: 1, consistency: "linearizable", minRevision: 0, timeoutMs: 100, deadline: 200, serve: () => {} } as const;
   reads.add(read);
   reads.poll(raft, 100);
-  assert.equal(reads.deadline(raft), Number.POSITIVE_INFINITY, "a time in the past would cause one turn after the other");
+  assert.equal(reads.deadline(raft), Number.POSITIVE_INFINITY, "a deadline in the past would cause a busy loop");
   isHeld = false;
   reads.poll(raft, 110);
   assert.equal(asked.length, 1);

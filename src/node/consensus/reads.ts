@@ -247,12 +247,12 @@ export class Reads implements TurnPart, PendingCalls {
     const { index, revision } = this.#options.applied();
     const message =
       waitedFor === "leader"
-        ? `no leader answered within ${timeoutMs} ms`
+        ? `no response from a leader within ${timeoutMs} ms`
         : waitedFor === "quorum"
-          ? `no majority answered within ${timeoutMs} ms`
+          ? `no response from a quorum within ${timeoutMs} ms`
           : revision < minRevision
-            ? `this node has not come to revision ${minRevision} (minRevision) within ${timeoutMs} ms: it is at revision ${revision}`
-            : `this node has not applied what the answer must reflect within ${timeoutMs} ms: it is at index ${index} of the log`;
+            ? `this node did not reach revision ${minRevision} (minRevision) within ${timeoutMs} ms: it is at revision ${revision}`
+            : `this node did not apply the read index within ${timeoutMs} ms: its applied index is ${index}`;
     const isEarly = consistency === "eventual" && stalenessMsMax === undefined && !this.hasCaughtUp;
     return new EngineError("TIMEOUT", isEarly ? `${message}. ${NOT_CAUGHT_UP}` : message, { timeoutMs, waitedFor });
   }

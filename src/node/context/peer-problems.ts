@@ -7,5 +7,5 @@ const NAMED_MAX = 3;
 export function withProblems(message: string, problems: readonly string[]): string {
   if (problems.length === 0) return message;
   const more = problems.length > NAMED_MAX ? `; and ${problems.length - NAMED_MAX} more` : "";
-  return `${message}. There is no connection to ${problems.slice(0, NAMED_MAX).join("; ")}${more}`;
+  return `${message}. Cannot connect to ${problems.slice(0, NAMED_MAX).join("; ")}${more}`;
 }

@@ -59,7 +59,7 @@ interface Piece {
 }
 
 function tooSlow(max: number): EngineError {
-  const message = `the backup was given up: while it was read, it kept more than ${max} bytes of history from being freed`;
+  const message = `backup aborted: it retained more than ${max} bytes of compacted history`;
   return new EngineError("OVERLOADED", message, { limit: "heldBytes", max, retryAfterMs: 0 });
 }
 
@@ -208,7 +208,7 @@ export class MaintenanceCalls {
       const timeoutMs = BACKUP_IDLE_MS;
       this.#fail(
         call.call,
-        new EngineError("TIMEOUT", `the backup was not read for ${timeoutMs} ms and was given up`, {
+        new EngineError("TIMEOUT", `backup aborted: no chunk was requested for ${timeoutMs} ms`, {
           timeoutMs,
           waitedFor: "queue",
         }),
@@ -261,7 +261,7 @@ export class MaintenanceCalls {
       const { timeoutMs } = call;
       this.#fail(
         call.call,
-        new EngineError("TIMEOUT", `the node did not answer within ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
+        new EngineError("TIMEOUT", `the node did not respond within ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
       );
     }
     for (const [id, { usedAt }] of [...this.#backups]) if (usedAt + BACKUP_IDLE_MS <= now) this.cancel(id);
@@ -279,7 +279,7 @@ export class MaintenanceCalls {
   #refuse(call: CallId, limit: string, max: number): void {
     this.#fail(
       call,
-      new EngineError("OVERLOADED", `this node is at work on ${max} ${limit} already`, {
+      new EngineError("OVERLOADED", `too many concurrent ${limit} on this node (limit ${max})`, {
         limit,
         max,
         retryAfterMs: RETRY_AFTER_RESOURCE_MS,

@@ -52,7 +52,7 @@ test("a backup that pins too much history is aborted with an error, and the hist
   }
   overwrite(machine, 40);
   held.poll(machine, LOOK_MS);
-  assert.equal(calls.backups, 2, "the backups may hold this much");
+  assert.equal(calls.backups, 2, "the backups are within the limit");
   overwrite(machine, 20);
   assert.ok(machine.heldBytes > 50 * VALUE_BYTES);
   calls.onBackup({ kind: "backup", call: 3, backup: 1, timeoutMs: 10 }, 0);
@@ -61,7 +61,7 @@ test("a backup that pins too much history is aborted with an error, and the hist
   held.poll(machine, 2 * LOOK_MS);
   assert.equal(calls.backups, 1);
   held.poll(machine, 3 * LOOK_MS);
-  assert.equal(calls.backups, 0, "the other backup holds as much");
+  assert.equal(calls.backups, 0, "the other backup pins just as much");
   while (!machine.maintain(1_000));
   assert.ok(machine.heldBytes < 3 * VALUE_BYTES);
   calls.onBackup({ kind: "backup", call: 4, backup: 2, timeoutMs: 10 }, 0);
@@ -88,5 +88,5 @@ test("no further reader is aborted while the pinned history is shrinking", () =>
   poll(85, 3 * LOOK_MS);
   assert.equal(given, 2);
   held.poll({ heldBytes: 1_000, usedBytes: 1_000 }, 4 * LOOK_MS);
-  assert.equal(given, 2, "readers may hold as much as the data themselves use");
+  assert.equal(given, 2, "readers may pin as many bytes as the data uses");
 });

@@ -45,7 +45,7 @@ test("history is compacted within a sixtieth of the retention period after it ex
     // The state as of a minute ago is still readable.
     const then = madeAt.findLastIndex((at) => at <= clockMs - 60_000);
     assert.ok(machine.readableFrom <= Math.max(1, then), `at ${clockMs} from ${machine.readableFrom}, not ${then}`);
-    if (clockMs > 62_100) assert.ok(madeAt[machine.readableFrom + 1]! > clockMs - 62_100, "history that is too old is gone");
+    if (clockMs > 62_100) assert.ok(madeAt[machine.readableFrom + 1]! > clockMs - 62_100, "expired history is compacted");
   }
   assert.ok(machine.readableFrom > 300);
 });
@@ -61,7 +61,7 @@ test("without further writes, all but the last revisions are compacted on time, 
   for (let i = 0; i < 10; i++) {
     const at = keeper.dueAt(machine);
     if (at === Number.POSITIVE_INFINITY) break;
-    assert.ok(at > now, "the next time is later");
+    assert.ok(at > now, "the next deadline is later");
     now = at;
     const batch = keeper.upkeep(machine, now);
     if (batch !== undefined) apply(machine, now, batch);
@@ -133,10 +133,13 @@ test("all members compact the same history by age, even across leader changes", 
     readable.push(error.details.compactRevision);
   }
   assert.equal(new Set(readable).size, 1, `the first readable revisions of the members are ${readable.join(" ")}`);
-  assert.ok(readable[0]! > first.revision && readable[0]! <= revision - 15, `${readable[0]} of ${revision}: 20 s are kept`);
+  assert.ok(
+    readable[0]! > first.revision && readable[0]! <= revision - 15,
+    `${readable[0]} of ${revision}: 20 s of history are retained`,
+  );
   await cluster.clock.advance(60_000);
   const error: unknown = await leader.get("k", { revision: revision - 6 }).catch((thrown: unknown) => thrown);
   assert.ok(EngineError.is(error, "COMPACTED"), "history is compacted without writes, too");
-  assert.equal((await leader.get("k", { revision: revision - 5 }))?.text(), "25", "the last five revisions stay");
+  assert.equal((await leader.get("k", { revision: revision - 5 }))?.text(), "25", "the last five revisions are retained");
   await cluster.close();
 });

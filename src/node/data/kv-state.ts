@@ -396,14 +396,13 @@ export class KvState implements ReplicatedState {
   #watch(call: ToNode & { readonly kind: "watch" }, now: number): void {
     const { max } = this.#watchers;
     const count = this.#watching.count + this.#earlyWatches.length;
-    if (this.#watchers.isDue(count + 1))
-      this.#host.log("warn", "this node is near its limit of watches", { count: count + 1, max });
+    if (this.#watchers.isDue(count + 1)) this.#host.log("warn", "approaching the watch limit", { count: count + 1, max });
     if (count >= max)
-      return this.#refuseWatch(call.call, `this node already serves ${max} watches`, { limit: "watchersMax", max });
+      return this.#refuseWatch(call.call, `too many watches on this node (limit ${max})`, { limit: "watchersMax", max });
     const bytes = boundBytes(call.interval);
     const bytesMax = Math.max(WATCHED_BYTES_MIN, max * WATCHED_BYTES);
     if (this.#watching.keyBytes + this.#earlyBytes + bytes > bytesMax) {
-      const message = `the keys of this node's watches would have more than ${bytesMax} bytes`;
+      const message = `the keys of this node's watches would exceed ${bytesMax} bytes`;
       return this.#refuseWatch(call.call, message, { limit: "watchedBytes", max: bytesMax });
     }
     if (this.#caughtUp) return this.#watching.add(call, now);

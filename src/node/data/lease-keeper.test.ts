@@ -124,7 +124,7 @@ test("leases that are nearly due are renewed in the same command", () => {
   bench.pass(100);
   bench.keep(3);
   bench.pass(100);
-  assert.deepEqual(bench.ids(bench.writes[0]!), [idOf(1), idOf(2)], "less than a sixth of the third lease's time has passed");
+  assert.deepEqual(bench.ids(bench.writes[0]!), [idOf(1), idOf(2)], "less than a sixth of the third lease's TTL has elapsed");
   bench.answer(bench.writes[0]!, 900, 900);
   bench.pass(200);
   assert.deepEqual(bench.ids(bench.writes[1]!), [idOf(1), idOf(2), idOf(3)]);
@@ -148,7 +148,7 @@ test("a lease has one renewal in flight at a time, and a failed renewal is retri
   assert.equal(bench.left(slot), 0);
   assert.deepEqual(bench.posted, [{ kind: "lost", call: 1 }]);
   bench.answer(bench.writes[1]!, 900);
-  assert.equal(bench.left(slot), 0, "a lost lease does not come back");
+  assert.equal(bench.left(slot), 0, "a lost lease is not revived");
   bench.pass(1_000);
   assert.equal(bench.writes.length, 2);
 });
@@ -248,7 +248,7 @@ test("the keeper does not scan many leases while none is due", () => {
     HeldSlot.prototype.remainingMs = remainingMs;
   }
   assert.equal(bench.writes.length, 20);
-  assert.ok(looks < 100, `${looks} looks at slots`);
+  assert.ok(looks < 100, `${looks} slot checks`);
 });
 
 test("after a suspend, the keeper checks all leases when the next one is due", () => {
@@ -278,7 +278,7 @@ test("time spent suspended counts against a lease, whichever clock reveals it", 
   other.raise({ now: 3_000, elapsed: 5_100_000 }, 10_000);
   assert.equal(slot.remainingMs({ now: 4_000, elapsed: 5_101_000 }), 8_000);
   other.raise({ now: 1_000, elapsed: 5_000_000 }, 10_000);
-  assert.equal(slot.remainingMs({ now: 4_000, elapsed: 5_101_000 }), 8_000, "a late answer does not shorten the lease");
+  assert.equal(slot.remainingMs({ now: 4_000, elapsed: 5_101_000 }), 8_000, "a late response does not shorten the lease");
   slot.lose();
   other.raise({ now: 9_000, elapsed: 5_106_000 }, 10_000);
   assert.equal(other.remainingMs({ now: 9_000, elapsed: 5_106_000 }), 0);

@@ -67,7 +67,7 @@ test("a lease with many keys is read in slices, and its remaining time follows t
   reads.add(get(1), 0);
   let turns = 0;
   while (reads.step()) turns++;
-  assert.ok(turns > 10, "no single turn reads all keys");
+  assert.ok(turns > 10, "no single iteration reads all keys");
   const [answer] = posted;
   assert.ok(answer?.kind === "lease" && answer.found !== undefined);
   assert.deepEqual([answer.found.ttlMs, answer.found.remainingMs, answer.found.count], [5_000, 3_500, 3_000]);
@@ -117,7 +117,7 @@ test("leases are read only between entries, and a missing lease is reported as m
   machine.step(2);
   reads.add(get(1), 0);
   reads.add({ ...get(2), kind: "leases" } as LeaseCall, 0);
-  assert.equal(reads.step(), false, "the reads do not ask for turns of their own");
+  assert.equal(reads.step(), false, "the reads do not request extra iterations");
   assert.equal(posted.length, 0);
   while (!machine.step(2));
   reads.step();

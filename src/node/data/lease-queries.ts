@@ -109,7 +109,7 @@ export class LeaseReads {
     if (answer === "tooLarge") {
       this.#fail(
         call.call,
-        new EngineError("OVERLOADED", "the keys of the lease exceed what one answer may hold: read it without them", {
+        new EngineError("OVERLOADED", "the lease's keys exceed the maximum response size: read the lease without its keys", {
           limit: "answerBytes",
           max: this.#bytesMax,
           retryAfterMs: 0,
@@ -149,7 +149,7 @@ export class LeaseReads {
     const { timeoutMs } = call;
     this.#fail(
       call.call,
-      new EngineError("TIMEOUT", `the lease was not read within ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
+      new EngineError("TIMEOUT", `lease query timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
     );
   }
 

@@ -70,7 +70,7 @@ test("an iteration reads a bounded number of records across all ranges, and ever
   let turns = 0;
   while (ranges.step(() => 0)) assert.ok(++turns <= 1_000);
   // There are 20 ranges of 5,000 records, and an iteration reads 10,000 records.
-  assert.ok(turns >= 9, `${turns} turns`);
+  assert.ok(turns >= 9, `${turns} iterations`);
   assert.equal(posted.length, count);
   for (const message of posted) assert.ok(message.kind === "range" && message.returned === RECORDS && message.count === RECORDS);
 });
@@ -84,7 +84,7 @@ test("range work stops when the iteration's time budget is spent", () => {
     looks++;
     return (now += 3);
   });
-  assert.ok(looks <= 3, `${looks} looks at the clock`);
+  assert.ok(looks <= 3, `${looks} clock reads`);
 });
 
 test("a range gets an error if its node stops or it times out, and nothing if it is canceled", () => {
@@ -159,7 +159,7 @@ test("backpressure makes a thread that does not read its responses wait without 
   for (let id = 1; id <= 20; id++) ranges.add(call(id), 0);
   run();
   const held = callsOf(0);
-  assert.ok(held >= 1 && held < 10, `${held} answers`);
+  assert.ok(held >= 1 && held < 10, `${held} responses`);
   for (let id = 1; id <= 2; id++) ranges.add(call(ATTACHMENT_IDS + id), 0);
   run();
   assert.equal(callsOf(1), 2);

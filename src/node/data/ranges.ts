@@ -168,7 +168,7 @@ export class Ranges {
     if (typeof reading !== "string") return reading;
     this.#fail(
       call.call,
-      new EngineError("UNSUPPORTED", `the node refuses the transaction as ${reading}`, { feature: reading, server: "member" }),
+      new EngineError("UNSUPPORTED", `the node rejected the transaction: ${reading}`, { feature: reading, server: "member" }),
     );
     return undefined;
   }
@@ -245,7 +245,7 @@ export class Ranges {
       const { timeoutMs } = one.call;
       this.#fail(
         one.call.call,
-        new EngineError("TIMEOUT", `what was asked for was not read within ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
+        new EngineError("TIMEOUT", `read timed out after ${timeoutMs} ms`, { timeoutMs, waitedFor: "queue" }),
       );
       return false;
     });
@@ -281,19 +281,21 @@ export function readRefusal(
   const what = asked === undefined ? "the revision" : `revision ${asked}`;
   switch (refused) {
     case "compacted":
-      return new EngineError("COMPACTED", `${what} is gone: history begins at ${revision}`, { compactRevision: revision });
+      return new EngineError("COMPACTED", `${what} has been compacted: history starts at revision ${revision}`, {
+        compactRevision: revision,
+      });
     case "future":
-      return new EngineError("FUTURE_REVISION", `${what} has not been reached: this node is at ${revision}`, {
+      return new EngineError("FUTURE_REVISION", `${what} is in the future: this node is at revision ${revision}`, {
         currentRevision: revision,
       });
     case "tooLarge":
-      return new EngineError("OVERLOADED", "the answer exceeds what one may hold: set a limit, or use scan()", {
+      return new EngineError("OVERLOADED", "the result exceeds the maximum response size: set a limit, or use scan()", {
         limit: "rangeBytes",
         max: bytesMax,
         retryAfterMs: 0,
       });
     case "pins":
-      return new EngineError("OVERLOADED", "too many long reads are under way on this node", {
+      return new EngineError("OVERLOADED", "too many long-running reads on this node", {
         limit: "pins",
         max: PINS_MAX,
         retryAfterMs: RETRY_AFTER_QUEUE_MS,

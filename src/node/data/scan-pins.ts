@@ -49,7 +49,7 @@ export class ScanPins {
     const count = quota === undefined ? 0 : (this.#counts.get(quota.owner) ?? 0);
     if (quota !== undefined && count >= quota.max) throw userQuotaError("scans", quota.max);
     if (this.#pins.size >= SCANS_MAX) {
-      throw new EngineError("OVERLOADED", `this node already serves ${SCANS_MAX} scans`, {
+      throw new EngineError("OVERLOADED", `too many scans on this node (limit ${SCANS_MAX})`, {
         limit: "scans",
         max: SCANS_MAX,
         retryAfterMs: RETRY_AFTER_RESOURCE_MS,

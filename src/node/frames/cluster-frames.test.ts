@@ -65,9 +65,9 @@ test("hostile bytes decode to undefined without throwing", () => {
   const whole = join(encodeAnnounce(["http://a:1", "http://b:2"]));
   for (let length = 0; length < whole.byteLength; length++) assert.equal(decodeAnnounce(whole.subarray(0, length)), undefined);
   assert.equal(decodeAnnounce(new Uint8Array([...whole, 0])), undefined);
-  assert.equal(decodeAnnounce(Uint8Array.of(34, 17)), undefined, "more than 16 addresses are refused");
-  assert.equal(decodeAnnounce(Uint8Array.of(34, 1, 1, 0, 0xff)), undefined, "an address that is not UTF-8 is refused");
-  assert.equal(decodeAnnounce(Uint8Array.of(34, 1, 0, 0)), undefined, "an empty address is refused");
+  assert.equal(decodeAnnounce(Uint8Array.of(34, 17)), undefined, "more than 16 addresses are rejected");
+  assert.equal(decodeAnnounce(Uint8Array.of(34, 1, 1, 0, 0xff)), undefined, "an address that is not UTF-8 is rejected");
+  assert.equal(decodeAnnounce(Uint8Array.of(34, 1, 0, 0)), undefined, "an empty address is rejected");
   const move = join(encodeMoveLeader({ bootId: 1, term: 2, request: 3, to: "00000000000000aa" }));
   for (let at = 0; at < 24; at++) {
     const mutated = move.slice();

@@ -36,5 +36,5 @@ test("malformed frames are ignored", () => {
     }),
   );
   const other = new TextEncoder().encode(`,${JSON.stringify({ version: 2, term: 1, round: 1, revision: 1, hash: 1 })}`);
-  assert.equal(decodeDataHash(other), undefined, "a hash that was computed in another way is not compared");
+  assert.equal(decodeDataHash(other), undefined, "a hash of another version is not compared");
 });

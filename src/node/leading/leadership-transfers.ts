@@ -85,8 +85,8 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
   add(wish: { readonly call: CallId; readonly to: MemberId | undefined; readonly timeoutMs: number }, now: number): void {
     const { call, to, timeoutMs } = wish;
     if (this.#moves.size >= MOVES_MAX) {
-      const details = { limit: "transfers of leadership", max: MOVES_MAX, retryAfterMs: this.#context.options.electionTimeoutMs };
-      this.#fail(call, new EngineError("OVERLOADED", `${MOVES_MAX} transfers of leadership are under way already`, details));
+      const details = { limit: "leadership transfers", max: MOVES_MAX, retryAfterMs: this.#context.options.electionTimeoutMs };
+      this.#fail(call, new EngineError("OVERLOADED", `too many pending leadership transfers (limit ${MOVES_MAX})`, details));
       return;
     }
     const deadline = now + timeoutMs;
@@ -175,7 +175,7 @@ export class LeadershipTransfers implements TurnPart, PendingCalls {
     const reason = reasonOf(outcome, move.to);
     this.#fail(
       call,
-      new EngineError("REFUSED", `leadership was not moved: ${reason}`, { reason }, { mayHaveApplied: move.wasAskedEarlier }),
+      new EngineError("REFUSED", `leadership transfer rejected: ${reason}`, { reason }, { mayHaveApplied: move.wasAskedEarlier }),
     );
   }
 
@@ -259,7 +259,7 @@ function reasonOf(outcome: MoveOutcome, to: MemberId | undefined): string {
     case "learner":
       return `${target} is a learner`;
     case "unreachable":
-      return to === undefined ? "no other voter answers" : `${target} does not answer`;
+      return to === undefined ? "no other voter is reachable" : `${target} is unreachable`;
     case "lagging":
       return to === undefined ? "no other voter has caught up" : `${target} has not caught up`;
     default:
@@ -268,10 +268,10 @@ function reasonOf(outcome: MoveOutcome, to: MemberId | undefined): string {
 }
 
 function tooLate({ to, timeoutMs, wasAsked, giveUpAt, deadline }: Move): EngineError {
-  const who = to === undefined ? "no other member" : `member ${to}`;
+  const who = to === undefined ? "another member" : `member ${to}`;
   const message =
     giveUpAt < deadline
-      ? `${who} did not take over when it was told to; it may do so yet`
-      : `${who} did not lead within ${timeoutMs} ms`;
+      ? `leadership transfer to ${who} started but did not complete; it may still complete`
+      : `leadership was not transferred to ${who} within ${timeoutMs} ms`;
   return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "leader" }, { mayHaveApplied: wasAsked });
 }

@@ -94,6 +94,6 @@ export class Priorities implements TurnPart {
     this.#nextAt = now + this.#pause * electionTimeoutMs;
     this.#pause = nextBackoff(this.#pause, PAUSE_MIN, PAUSE_MAX);
     const fields = { name: identity.name, to: first[0], priority: first[1].priority };
-    post({ kind: "log", level: "info", message: "leadership moves to a member with a higher priority", fields });
+    post({ kind: "log", level: "info", message: "transferring leadership to a member with a higher priority", fields });
   }
 }

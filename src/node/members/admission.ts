@@ -77,17 +77,17 @@ export class Admission implements TurnPart {
     const { identity, raft } = this.#context;
     if (raft === undefined) {
       this.#onCalled(hello.name);
-      return "joining: this node has not heard yet that it is a member";
+      return "joining: this node has not yet learned that it is a member";
     }
     if (hello.clusterId !== identity.clusterId) {
-      this.#foundingReport.onOtherCluster(hello.name, `it is a member of the cluster ${hello.clusterId}`);
+      this.#foundingReport.onOtherCluster(hello.name, `it is a member of cluster ${hello.clusterId}`);
       return this.#describeOther(hello.clusterId);
     }
     if (hello.memberId === identity.memberId) return `member: this is ${hello.name} itself, or a copy of its data directory`;
     const recorded = raft.configuration.members.find(({ id, incarnation }) => id === hello.memberId && incarnation !== "");
     if (recorded === undefined) return this.#judgeOutsider(hello, raft);
     if (recorded.incarnation !== hello.incarnation) {
-      return `incarnation: the cluster knows ${hello.name} with another data directory`;
+      return `incarnation: the cluster has recorded a different data directory for ${hello.name}`;
     }
     return this.#levels.judge(hello) ?? this.#noteHello(hello);
   }
@@ -95,12 +95,12 @@ export class Admission implements TurnPart {
   /** Builds the rejection message for a member of another cluster. */
   #describeOther(clusterId: string): string {
     const { bootstrap, restored, clusterId: own } = this.#context.identity;
-    const founded = bootstrap === undefined ? "" : `, founded as ${foundingText(bootstrap)}`;
+    const founded = bootstrap === undefined ? "" : `, bootstrapped with ${foundingText(bootstrap)}`;
     const origin =
       clusterId === restored?.lostCluster
-        ? ", whose majority was lost. This one has taken its place: join it with an empty data directory"
-        : ", perhaps an earlier one of the same members";
-    return `cluster: this is a member of the cluster ${own}${founded}. Your data directory is of the cluster ${clusterId}${origin}`;
+        ? ", which lost its quorum and was replaced by this one: join with an empty data directory"
+        : ", possibly an earlier cluster with the same members";
+    return `cluster: this member belongs to cluster ${own}${founded}. Your data directory belongs to cluster ${clusterId}${origin}`;
   }
 
   /**

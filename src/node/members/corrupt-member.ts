@@ -52,13 +52,13 @@ export function replacementIdentity(
 export function withRepairAdvice(error: unknown, { unsafeNoFsync, peer, replacesLostDisk }: NodeOptions): unknown {
   // An unfinished restore has its own advice.
   if (!EngineError.is(error, "CORRUPT") || error.details.expected === RESTORED_LOG) return error;
-  const cause = unsafeNoFsync ? " The directory was written with unsafeNoFsync, so a power cut can cause this." : "";
+  const cause = unsafeNoFsync ? " The directory was written with unsafeNoFsync, so a power failure can cause this." : "";
   const advice =
     peer === undefined
       ? "Restore a backup into an empty directory"
       : replacesLostDisk
-        ? "To recover from other members, give this member's `name`, and their addresses with `join`. If there are none, restore a backup into an empty directory"
-        : 'To recover from the other members, start with ifWiped: "replace". If their quorum is lost for good, run `d-engine recover` on an intact member, or restore a backup';
+        ? "To recover from other members, set this member's `name` and list their addresses in `join`. If there are none, restore a backup into an empty directory"
+        : 'To recover from the other members, start with ifWiped: "replace". If their quorum is permanently lost, run `d-engine recover` on an intact member, or restore a backup';
   const { details, mayHaveApplied } = error;
   return new EngineError("CORRUPT", `${error.message}.${cause} ${advice}`, details, { mayHaveApplied, cause: error });
 }

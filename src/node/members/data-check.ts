@@ -178,12 +178,12 @@ export class DataCheck implements TurnPart {
     const fields = { name: identity.name, revision: this.#round.revision, hash: own };
     if (right !== undefined) {
       if (own !== right && identity.hasWrongData !== true)
-        post({ kind: "log", level: "error", message: "the data of this member differ from those of the majority", fields });
+        post({ kind: "log", level: "error", message: "this member's data has diverged from the majority's", fields });
       // A snapshot that is still on its way would be older than the data, which is now correct.
       if (own === right && !this.#options.isReceiving()) raft.wantsState = false;
       this.#options.onJudged(own === right);
     } else if (raft.role === "leader" && raft.configuration.members.every(({ id }) => this.#told.has(id)))
-      post({ kind: "log", level: "error", message: "the members have different data, and no majority has the same", fields });
+      post({ kind: "log", level: "error", message: "members' data has diverged, and no majority agrees", fields });
   }
 
   #noteWrong(members: readonly MemberId[]): void {

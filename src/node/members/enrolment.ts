@@ -74,8 +74,7 @@ export class Enrolment implements NodePart {
     if (this.#context.options.peer === undefined || this.#context.options.bootstrap !== undefined)
       return this.#parts.report.onFounded();
     const { name, clusterId: cluster } = this.#context.identity;
-    const message =
-      "a new cluster of this node alone was founded, since `peer` was given without `bootstrap`: nobody else is a member of it";
+    const message = "bootstrapped a single-node cluster, because `peer` was set without `bootstrap`";
     this.#context.post({ kind: "log", level: "warn", message, fields: { name, cluster } });
   }
 
@@ -131,10 +130,10 @@ export class Enrolment implements NodePart {
     if (this.#context.options.replacesLostDisk && restored === undefined) return this.#rejoin();
     const advice =
       restored === undefined
-        ? `Votes of an empty disk could undo acknowledged writes. Put the old data directory back, or say ifWiped: "replace", and the member joins again with an empty one`
-        : `The backup was restored for a cluster that has begun already. Take an empty directory, and say ifWiped: "replace"`;
+        ? `Voting with an empty disk could lose acknowledged writes. Restore the old data directory, or set ifWiped: "replace" to rejoin with an empty one`
+        : `The backup was restored for a cluster that has already started. Use an empty directory, and set ifWiped: "replace"`;
     this.#context.fail(
-      new EngineError("INCOMPATIBLE", `a majority of the members refuses this one: ${reason}. ${advice}`, {
+      new EngineError("INCOMPATIBLE", `a majority of members rejected this member: ${reason}. ${advice}`, {
         what: "incarnation",
         found: incarnation,
         supported: "the incarnation that the cluster has recorded",
@@ -150,7 +149,7 @@ export class Enrolment implements NodePart {
     if (this.#context.phase !== "open" || this.#joiner !== undefined) return;
     this.#parts.report.end();
     const { name, memberId } = this.#context.identity;
-    const message = "the disk of this member was lost: it joins its cluster again, as a new member";
+    const message = "this member's disk was lost; rejoining the cluster as a new member";
     this.#context.post({ kind: "log", level: "warn", message, fields: { name, member: memberId } });
     this.#startJoining();
   }
@@ -159,7 +158,7 @@ export class Enrolment implements NodePart {
     assert(this.#joiner === undefined, "a node makes one attempt to join at a time");
     if (this.#context.identity.removedFrom !== undefined) {
       const message =
-        "the cluster has removed this member, which joins again as a new one; its old files are kept in the data directory";
+        "this member was removed from the cluster; rejoining as a new member and keeping the old files in the data directory";
       this.#context.post({ kind: "log", level: "warn", message, fields: { name: this.#context.identity.name } });
     }
     const { corruption } = this.#parts;

@@ -37,7 +37,7 @@ const REFUSAL_MS = REJECTED_PEER_BACKOFF_MS + 1_000;
  */
 export function tooOld(wanted: number, known: number): string {
   const { since } = featureLevelOf(wanted);
-  return `the cluster has feature level ${wanted}, which needs d-engine ${since} or later; this program knows only level ${known}`;
+  return `the cluster is at feature level ${wanted}, which requires d-engine ${since} or later; this version supports only level ${known}`;
 }
 
 /** Returns the highest feature level among a message's entries. */
@@ -84,8 +84,8 @@ export class FeatureLevels implements TurnPart {
     this.#refusedAt.set(peer, now);
     const isRecent = (id: MemberId): boolean => (this.#refusedAt.get(id) ?? Number.NEGATIVE_INFINITY) >= now - REFUSAL_MS;
     if (tally(raft.configuration, isRecent) !== "won") return;
-    const details = { what: "feature level", found: "a later one", supported: String(FEATURE_LEVEL) };
-    fail(new EngineError("INCOMPATIBLE", `a majority of the members refuses this one: ${reason.slice(REFUSAL.length)}`, details));
+    const details = { what: "feature level", found: "a higher level", supported: String(FEATURE_LEVEL) };
+    fail(new EngineError("INCOMPATIBLE", `a majority of members rejected this member: ${reason.slice(REFUSAL.length)}`, details));
   }
 
   /**
@@ -94,8 +94,8 @@ export class FeatureLevels implements TurnPart {
    */
   isTooNew(peer: MemberId, found: number): boolean {
     if (found <= FEATURE_LEVEL) return false;
-    const { message: reason } = newerFeatureLevel(`what member ${peer} sends`, { found });
-    const message = "this member drops data that are too new for it";
+    const { message: reason } = newerFeatureLevel(`data from member ${peer}`, { found });
+    const message = "dropping data with an unsupported feature level";
     if (!this.#refusedAt.has(peer)) this.#context.post({ kind: "log", level: "error", message, fields: { reason } });
     this.#refusedAt.set(peer, this.#context.environment.clock.now());
     return true;
@@ -121,9 +121,9 @@ export class FeatureLevels implements TurnPart {
   propose(raft: Raft, level: number): string | undefined {
     const members = processesOf(raft);
     const silent = namesOf(members, ({ id }) => !isActive(raft, id));
-    if (silent.length > 0) return `${silent.join(", ")} cannot be reached: start or remove what is down`;
+    if (silent.length > 0) return `cannot reach ${silent.join(", ")}: start or remove the members that are down`;
     const older = namesOf(members, ({ id }) => this.#levelOf(id) < level);
-    if (older.length > 0) return `an older version still runs on ${older.join(", ")}`;
+    if (older.length > 0) return `an older version is still running on ${older.join(", ")}`;
     raft.proposeFeatureLevel(level);
     return undefined;
   }

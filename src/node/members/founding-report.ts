@@ -9,8 +9,7 @@ import { FOUNDING_LIST_MAX, foundingText } from "./founding-list.ts";
 
 const TELL_MS = 5_000;
 const WHY_ALL =
-  "unlike in etcd, a majority is not enough: the cluster first records the data directory of every initial member, so that " +
-  "one that loses its disk can never vote as if it were new. To start without a member, leave it out of the list and add it later";
+  "unlike in etcd, a majority is not enough: the cluster first records the data directory of every initial member, so that one that loses its disk can never vote as if it were new. To start without a member, remove it from the list and add it later";
 /** Maximum number of warnings about mismatched lists. */
 const TOLD_MAX = 2 * FOUNDING_LIST_MAX;
 
@@ -44,30 +43,28 @@ export class FoundingReport {
 
   #tell(waitsFor: string): void {
     const members = foundingText(this.#context.identity.bootstrap ?? {});
-    this.#log("info", "waits for its cluster, which is founded once all its members are up", { waitsFor, members, why: WHY_ALL });
+    this.#log("info", "waiting for all initial members to bootstrap the cluster", { waitsFor, members, why: WHY_ALL });
     this.#context.wake();
   }
 
   /** Reports that this member and the rest of its list, if any, have bootstrapped the cluster. */
   onFounded(): void {
     const { name, clusterId: cluster, bootstrap, restored } = this.#context.identity;
-    const content = restored === undefined ? "it is empty" : "it has the data of a backup";
+    const content = restored === undefined ? "empty" : "restored from a backup";
     const members = bootstrap === undefined ? name : foundingText(bootstrap);
-    this.#log("info", `a new cluster was founded: ${content}`, { name, cluster, members });
+    this.#log("info", `bootstrapped a new cluster: ${content}`, { name, cluster, members });
   }
 
   /** Reports a peer that belongs to, or is waiting for, a different cluster. */
   onOtherCluster(name: string, reason: string, error?: string): void {
     const isFounded = this.#context.raft !== undefined;
-    const message = isFounded
-      ? "a member of another cluster was met"
-      : "another member was given another founding list or another backup";
+    const message = isFounded ? "peer belongs to a different cluster" : "peer has a different bootstrap list or backup";
     this.#warnOnce(message, name, reason, error);
   }
 
   /** Reports a peer whose cluster knows this member with a different data directory. */
   onLost(name: string, reason: string): void {
-    this.#warnOnce("another member refuses this one, and knows it with another data directory", name, reason);
+    this.#warnOnce("peer rejected this member: it has recorded a different data directory", name, reason);
   }
 
   #warnOnce(message: string, other: string, reason: string, error?: string): void {

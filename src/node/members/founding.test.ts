@@ -139,7 +139,7 @@ test("the coordinator generates a fresh cluster ID each time, and the others ado
       assert.ok(identity.founding!.configuration.members.some(({ id, name }) => id === own.memberId && name === own.name));
     for (const id of [identity.clusterId, ...members.map(({ identity: own }) => own.memberId)]) ids.add(id);
   }
-  assert.equal(ids.size, 8, "no id is used again");
+  assert.equal(ids.size, 8, "no ID is reused");
 });
 
 test("a member has at most one request in flight per address", () => {
@@ -153,7 +153,7 @@ test("a member has at most one request in flight per address", () => {
     ["a", "c"],
   );
   b.hear("a", undefined);
-  assert.equal(b.asked.filter(({ to }) => to === "a").length, 1, "there was news, so it asks at once");
+  assert.equal(b.asked.filter(({ to }) => to === "a").length, 1, "a was heard from, so the request is retried immediately");
 });
 
 test("the coordinator generates a new ID when a disk changes, voiding acknowledgments of the first cluster", async () => {
@@ -168,12 +168,12 @@ test("the coordinator generates a new ID when a disk changes, voiding acknowledg
   a.founding.answer(b.asked.find(({ to }) => to === "a")!.question);
   a.founding.answer({ ...wiped.asked[0]!.question, holds: second.clusterId });
   await a.sync();
-  assert.equal(a.isActive, false, "b holds the first founding");
+  assert.equal(a.isActive, false, "b has acknowledged the first proposal");
   b.hear("a", second);
   await b.sync();
   b.hear("c", { kind: "active", clusterId: first.clusterId });
   await b.sync();
-  assert.equal(b.isActive, false, "b holds the second founding");
+  assert.equal(b.isActive, false, "b has acknowledged the second proposal");
   a.founding.answer(b.asked.find(({ to }) => to === "a")!.question);
   await a.sync();
   assert.equal(a.isActive, true);
@@ -240,7 +240,7 @@ test("one rejection is enough if the cluster continues to have a leader", () => 
   hearAt(4_000, { ...refusal, isLed: false });
   hearAt(5_000, refusal);
   hearAt(8_999, refusal);
-  assert.equal(b.lost, undefined, "a leader that has lost its majority does not know it at once");
+  assert.equal(b.lost, undefined, "a leader does not detect quorum loss immediately");
   hearAt(9_000, refusal);
   assert.equal(b.lost, "it is lost");
 });

@@ -90,7 +90,7 @@ const PAUSE_MS_MAX = 1_000;
  * and its followers wait for it for up to two more.
  */
 const LED_TIMEOUTS = 4;
-const OTHER_TOKEN = "another bootstrapToken";
+const OTHER_TOKEN = "a different bootstrapToken";
 
 /**
  * Returns the base of a new log: the configuration and the backup, if any. A cluster starts at its
@@ -130,9 +130,9 @@ export function isSameFounding(one: SnapshotMeta, other: SnapshotMeta): boolean 
 /** Describes the cluster that a member is waiting for. */
 function describe({ bootstrap, state, restored }: Identity): string {
   const [digest = "", raisedBy] = restored?.digest.split(" ") ?? [];
-  const backup = `, with the data of the backup ${digest.slice(0, 16)}${raisedBy === "0" ? "" : ` and a revision raised by ${raisedBy}`}`;
-  const content = state === "user" ? ", for a state machine of its own" : restored === undefined ? "" : backup;
-  return `a cluster founded as ${foundingText(bootstrap!)}${content}`;
+  const backup = `, restored from backup ${digest.slice(0, 16)}${raisedBy === "0" ? "" : ` with the revision bumped by ${raisedBy}`}`;
+  const content = state === "user" ? ", with a custom state machine" : restored === undefined ? "" : backup;
+  return `a cluster bootstrapped with ${foundingText(bootstrap!)}${content}`;
 }
 
 /** Another member of the bootstrap list. */
@@ -196,11 +196,13 @@ export class Founding {
   waitsFor(): string {
     const missing = this.#others.flatMap(({ name, address, answered, problem }) => {
       if (answered === undefined) return [`${name} at ${address}${problem === "" ? "" : `: ${problem}`}`];
-      if (answered === "lost") return [`${name} at ${address}, which has a cluster already`];
-      return answered === "other" ? [`${name} at ${address}, which is of another cluster`] : [];
+      if (answered === "lost") return [`${name} at ${address}, which already has a cluster`];
+      return answered === "other" ? [`${name} at ${address}, which belongs to a different cluster`] : [];
     });
     if (missing.length > 0) return missing.join(", ");
-    return this.#isFounder ? "the disks of all members" : `${this.#founder}, the founder, which waits for all`;
+    return this.#isFounder
+      ? "all members to persist the initial configuration"
+      : `${this.#founder}, the bootstrap leader, which is waiting for all members`;
   }
 
   /** Polls a member that dialed this one, since it must have a cluster by now. */
@@ -215,15 +217,15 @@ export class Founding {
     const own = this.#question();
     const other = this.#others.find(({ name }) => name === member.name);
     if (other === undefined || question.list !== own.list || question.backup !== own.backup) {
-      this.#options.onOther(member.name, `it waits for ${question.waitsFor}`);
+      this.#options.onOther(member.name, `it is waiting for ${question.waitsFor}`);
       return {
         kind: "other",
-        reason: member.name === own.member.name ? `this is ${member.name} itself` : `it waits for ${own.waitsFor}`,
+        reason: member.name === own.member.name ? `this is ${member.name} itself` : `it is waiting for ${own.waitsFor}`,
       };
     }
     // A member without a token matches any token.
     if (question.token !== undefined && own.token !== undefined && question.token !== own.token)
-      return { kind: "other", reason: `it waits for a cluster with ${OTHER_TOKEN}` };
+      return { kind: "other", reason: `it is waiting for a cluster with ${OTHER_TOKEN}` };
     const isNews = other.said?.member.incarnation !== member.incarnation || other.said.holds !== question.holds;
     other.said = question;
     if (this.#isFounder) this.#decide();
@@ -385,19 +387,19 @@ export function answerWaiting(
   const ownList = identity.bootstrap ?? options.bootstrap;
   const isSameList = ownList !== undefined && listDigest(ownList, state) === list;
   const isRecovered = restored?.lostCluster !== undefined;
-  const origin = isRecovered ? ", which was made of the last disk of a lost one. Join it" : "";
-  const own = `this is a member of the cluster ${clusterId}${origin}`;
+  const origin = isRecovered ? ", which was recovered from a surviving member of a lost cluster. Join it" : "";
+  const own = `this member belongs to cluster ${clusterId}${origin}`;
   if (!isSameList && known?.peerAddress !== member.peerAddress)
-    return { kind: "other", reason: ownList === undefined ? own : `${own}, founded as ${foundingText(ownList)}` };
+    return { kind: "other", reason: ownList === undefined ? own : `${own}, bootstrapped with ${foundingText(ownList)}` };
   // A member that joined was not necessarily given the token of its cluster.
   const isTokenKnown = options.bootstrapToken !== undefined || !hasJoined(identity);
   if (token !== undefined && isTokenKnown && token !== tokenDigest(options.bootstrapToken))
-    return { kind: "other", reason: `${own}, and runs with ${OTHER_TOKEN}` };
+    return { kind: "other", reason: `${own}, and uses ${OTHER_TOKEN}` };
   const isLed = raft.leader !== undefined;
   if (known === undefined)
-    return { kind: "lost", reason: isRecovered ? own : `${own}, of which ${member.name} is no member any more`, isLed };
+    return { kind: "lost", reason: isRecovered ? own : `${own}, of which ${member.name} is no longer a member`, isLed };
   lostDisks.note(known.id);
   const { advice } = lostDisks;
-  const reason = `${own}, which knows ${member.name} with another data directory`;
+  const reason = `${own}, which has recorded a different data directory for ${member.name}`;
   return { kind: "lost", reason: advice === undefined ? reason : `${reason}: ${advice}`, isLed };
 }

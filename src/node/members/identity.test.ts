@@ -19,7 +19,7 @@ test("every new directory has its own IDs, and an identity round-trips", () => {
   const two = newIdentity({ name: "n1", bootstrap }, random);
   assert.notEqual(one.memberId, two.memberId);
   assert.notEqual(one.incarnation, two.incarnation);
-  assert.equal(one.clusterId, "", "the founder draws it");
+  assert.equal(one.clusterId, "", "the bootstrap leader generates the cluster ID");
   assert.deepEqual(decodeIdentity(encodeIdentity(one)), one);
   const alone = newIdentity({ name: "n1", bootstrap: undefined }, random);
   assert.notEqual(alone.clusterId, newIdentity({ name: "n1", bootstrap: undefined }, random).clusterId);

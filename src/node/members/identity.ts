@@ -22,7 +22,7 @@ export function decodeIdentity(bytes: Uint8Array): Identity {
   if (value.version !== IDENTITY_VERSION) {
     throw new EngineError(
       "INCOMPATIBLE",
-      `the data directory has format ${value.version}, this program reads ${IDENTITY_VERSION}`,
+      `the data directory has format version ${value.version}, but this version of d-engine reads ${IDENTITY_VERSION}`,
       {
         what: "identity format",
         found: String(value.version),
@@ -91,11 +91,11 @@ export function checkIdentity(
   },
 ): void {
   if (options.state !== identity.state) {
-    const kinds = { user: "a state machine of your own (d-engine/raft)", data: "key-value data (Engine.open)" };
+    const kinds = { user: "a custom state machine (d-engine/raft)", data: "key-value data (Engine.open)" };
     const found = kinds[identity.state ?? "data"];
     throw new EngineError(
       "INCOMPATIBLE",
-      `the data directory holds the log of ${found}: open it as that, or choose another directory`,
+      `the data directory contains the log of ${found}: open it with that API, or choose another directory`,
       {
         what: "state machine",
         found,
@@ -106,7 +106,7 @@ export function checkIdentity(
   if (options.name !== undefined && options.name !== identity.name) {
     throw new EngineError(
       "INCOMPATIBLE",
-      `the data directory belongs to the member ${identity.name}, not to ${options.name}: open it under its own name, or give ${options.name} a directory of its own`,
+      `the data directory belongs to member ${identity.name}, not ${options.name}: open it under its own name, or give ${options.name} a separate directory`,
       { what: "member name", found: identity.name, supported: options.name },
     );
   }
@@ -119,12 +119,12 @@ export function checkIdentity(
   if (options.members?.some((name) => name !== identity.name && Object.hasOwn(asked, name)) === true) return;
   const message =
     own === undefined
-      ? "the data directory holds a cluster of one; a `bootstrap` list cannot change who is in it"
+      ? "the data directory contains a single-node cluster; a `bootstrap` list cannot change its membership"
       : identity.phase === "founding"
-        ? "the data directory was created to bootstrap a cluster with other members, which has not formed yet: to start without them, empty the directory"
-        : "the data directory belongs to another cluster: its founding list differs from `bootstrap`; open it with its own list or with none, or choose another directory";
+        ? "the data directory was created to bootstrap a multi-member cluster that has not formed yet: to start without the other members, empty the directory"
+        : "the data directory belongs to a different cluster: its stored bootstrap list differs from `bootstrap`; open it with its own list or none, or choose another directory";
   throw new EngineError("INCOMPATIBLE", message, {
-    what: "founding list",
+    what: "bootstrap list",
     found: own === undefined ? "none" : foundingText(own),
     supported: foundingText(asked),
   });

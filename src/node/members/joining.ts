@@ -52,7 +52,7 @@ const RETRY_MS = 500;
 const REFUSED_MS = REJECTED_PEER_BACKOFF_MS;
 
 const NO_LEADER =
-  "there is no leader: a majority of the voters must be up, with their disks. If those are lost, use `d-engine recover`";
+  "no leader: a majority of voters must be up with their disks intact. If the disks are lost, use `d-engine recover`";
 
 type Applicant = Pick<JoinQuestion, "record" | "replaces" | "featureLevel">;
 
@@ -88,12 +88,11 @@ export class JoinRequests implements TurnPart {
     // An operator expects a node that claims this address. Without certificates, there is no way to
     // verify that it is the right one.
     if (!isTrusted && known === undefined && addedAt(raft.configuration, record) === undefined)
-      return refused(
-        "without certificates or a join key, only nodes on the same machine can join, and members that were added before",
-      );
-    if (state !== identity.state) return refused("the cluster replicates something else");
+      return refused("without certificates or a join key, only nodes on the same machine and members added beforehand can join");
+    if (state !== identity.state) return refused("the cluster replicates a different kind of state");
     if (known !== undefined) {
-      if (known.incarnation !== record.incarnation) return refused(`${known.name} has joined with another data directory`);
+      if (known.incarnation !== record.incarnation)
+        return refused(`${known.name} has already joined with a different data directory`);
       if (raft.commitIndex < raft.configurationIndex) return { kind: "wait" };
       return {
         kind: "joined",
@@ -112,7 +111,7 @@ export class JoinRequests implements TurnPart {
         ? { kind: "wait", reason: this.#lostDisks.advice ?? NO_LEADER }
         : { kind: "ask", address: leader.peerAddress };
     }
-    if (isAnswering(raft, record)) return { kind: "wait", reason: `the member ${record.name} still answers` };
+    if (isAnswering(raft, record)) return { kind: "wait", reason: `member ${record.name} is still responding` };
     if (!isNamed(raft.configuration, { record, lost })) return { kind: "lost", lost: disksOf(raft.configuration, record) };
     if (this.#requests.size < MEMBERS_MAX)
       this.#requests.set(record.id, { record, replaces, lost, featureLevel, until: environment.clock.now() + REQUEST_MS });
@@ -183,10 +182,10 @@ function refusalOf(
     sharePlace(member.peerAddress, record.peerAddress) && isThere(member.id);
   const taken = members.find((member) => member !== added && (member.name === record.name ? !replaces : isAtItsPlace(member)));
   if (taken !== undefined) {
-    const advice = taken.name === record.name ? '; if its disk is gone, say ifWiped: "replace"' : "";
-    return `there is a member ${taken.name} at ${taken.peerAddress || "no address"}${advice}`;
+    const advice = taken.name === record.name ? '; if its disk is lost, set ifWiped: "replace"' : "";
+    return `member ${taken.name} already exists at ${taken.peerAddress || "no address"}${advice}`;
   }
-  return added === undefined && members.length >= MEMBERS_MAX ? `there are ${MEMBERS_MAX} members already` : undefined;
+  return added === undefined && members.length >= MEMBERS_MAX ? `too many members (limit ${MEMBERS_MAX})` : undefined;
 }
 
 /** Returns the incarnations of the members that share a node's name. */
@@ -285,7 +284,7 @@ export class Joiner {
     const onAnswer = (answer: JoinAnswer | undefined, problem: string): void =>
       later(() => this.#onAnswer(address, answer, problem));
     transport?.ask?.(address, encodeJoinQuestion(this.#question)).then(
-      (bytes) => onAnswer(decodeJoinAnswer(bytes), "it gives no answer that this version knows"),
+      (bytes) => onAnswer(decodeJoinAnswer(bytes), "unrecognized response"),
       (error: Error) => onAnswer(undefined, error.message),
     );
   }

@@ -35,7 +35,7 @@ export class LaggingLearners implements TurnPart {
     this.#before = this.#last;
     this.#last = { term: raft.term, commitIndex: raft.commitIndex, learners: raft.configuration.learners };
     for (const learner of this.names().filter((name) => !known.includes(name)))
-      this.#context.post({ kind: "log", level: "warn", message: "a learner does not catch up", fields: { learner } });
+      this.#context.post({ kind: "log", level: "warn", message: "learner is not catching up", fields: { learner } });
   }
 
   /** Returns the names of the lagging learners. A member that has not started yet has no name. */

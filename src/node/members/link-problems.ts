@@ -48,7 +48,7 @@ export class LinkProblems {
     if (!this.#problems.delete(peer)) return;
     if (this.#told.delete(peer)) {
       const fields = { other: this.#nameOf(peer) ?? peer };
-      this.#context.post({ kind: "log", level: "info", message: "there is a connection to another member again", fields });
+      this.#context.post({ kind: "log", level: "info", message: "reconnected to peer", fields });
     }
     this.refresh();
   }
@@ -104,7 +104,7 @@ export class LinkProblems {
       if (told.has(problem) || told.size >= TOLD_MAX) continue;
       this.#told.set(peer, told.add(problem));
       const fields = { other: this.#nameOf(peer) ?? peer, problem };
-      this.#context.post({ kind: "log", level: "warn", message: "there is no connection to another member", fields });
+      this.#context.post({ kind: "log", level: "warn", message: "cannot connect to peer", fields });
     }
     this.#context.wake();
   }

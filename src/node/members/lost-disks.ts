@@ -32,7 +32,7 @@ export class LostDisks {
       post({
         kind: "log",
         level: "error",
-        message: "the majority of the disks is lost",
+        message: "a majority of members have lost their disks",
         fields: { name: identity.name, reason },
       });
       wake();
@@ -48,6 +48,6 @@ export class LostDisks {
     const isLost = (id: MemberId): boolean => (this.#seenAt.get(id) ?? Number.NEGATIVE_INFINITY) >= since;
     if (tally(raft.configuration, (id) => (isLost(id) ? false : undefined)) !== "lost") return undefined;
     const names = raft.configuration.members.flatMap(({ id, name }) => (isLost(id) ? [name] : []));
-    return `the disks of ${names.toSorted().join(", ")} are lost, and the others are no majority. Put them back, or begin a new cluster with the best disk that is left (\`d-engine recover\`) or with a backup`;
+    return `the disks of ${names.toSorted().join(", ")} are lost, and the remaining members are not a quorum. Restore the disks, or start a new cluster from the most up-to-date remaining disk (\`d-engine recover\`) or from a backup`;
   }
 }

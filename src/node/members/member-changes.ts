@@ -98,8 +98,8 @@ export class MemberChanges implements TurnPart, PendingCalls {
   add(request: { readonly call: CallId; readonly change: ClusterChange; readonly timeoutMs: number }, now: number): void {
     const { call, change, timeoutMs } = request;
     if (this.#pending.size >= CHANGES_MAX) {
-      const details = { limit: "changes of members", max: CHANGES_MAX, retryAfterMs: this.#context.options.electionTimeoutMs };
-      const error = new EngineError("OVERLOADED", `${CHANGES_MAX} changes of members are under way already`, details);
+      const details = { limit: "membership changes", max: CHANGES_MAX, retryAfterMs: this.#context.options.electionTimeoutMs };
+      const error = new EngineError("OVERLOADED", `too many pending membership changes (limit ${CHANGES_MAX})`, details);
       this.#context.post({ kind: "failed", call, error: toWire(error) });
       return;
     }
@@ -151,7 +151,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
   /** Only the member itself knows whether its data is correct. */
   #askRepair(call: CallId, change: MemberChange, raft: Raft): void {
     const { id } = change;
-    if (raft.configuration.members.every((member) => member.id !== id)) return this.#refuse(call, `there is no member ${id}`);
+    if (raft.configuration.members.every((member) => member.id !== id)) return this.#refuse(call, `member ${id} not found`);
     this.#pending.get(call)!.wasAsked = true;
     if (id !== raft.id) {
       const { send, bootId } = this.#context;
@@ -203,7 +203,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
    */
   #proposeAddress(raft: Raft, { id, peerAddress }: MemberChange & { readonly what: "update" }): string | undefined {
     const { members } = raft.configuration;
-    if (members.every((member) => member.id !== id)) return `there is no member ${id}`;
+    if (members.every((member) => member.id !== id)) return `member ${id} not found`;
     const isThere = (member: MemberRecord): boolean =>
       sharePlace(this.#placeOf(member.id) || member.peerAddress, member.peerAddress);
     const taken = takenBy(members.filter(isThere), peerAddress, id);
@@ -234,7 +234,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
         next = Math.min(next, deadline);
         continue;
       }
-      const message = `the change of members was not committed within ${timeoutMs} ms${wasAsked ? "; it may be yet" : ""}`;
+      const message = `the membership change was not committed within ${timeoutMs} ms${wasAsked ? "; it may still commit" : ""}`;
       const details = { timeoutMs, waitedFor: wasAsked ? "quorum" : "leader" } as const;
       this.#fail(call, new EngineError("TIMEOUT", message, details, { mayHaveApplied: wasAsked }));
     }
@@ -247,7 +247,7 @@ export class MemberChanges implements TurnPart, PendingCalls {
 
   #refuse(call: CallId, reason: string): void {
     const what =
-      this.#pending.get(call)?.change.what === "finishUpgrade" ? "the upgrade is not finished" : "the members stay as they are";
+      this.#pending.get(call)?.change.what === "finishUpgrade" ? "cannot finish the upgrade" : "membership change rejected";
     const error = new EngineError("REFUSED", `${what}: ${reason}`, { reason });
     const own = call === OWN_CALL ? this.#pending.get(call) : undefined;
     if (own === undefined) return this.#fail(call, error);
@@ -302,15 +302,14 @@ function propose(
   // Repairs are sent to the member itself.
   if (what === "repair") return undefined;
   if (what === "add") return add(raft, change);
-  if (configuration.members.every((member) => member.id !== id)) return `there is no member ${id}`;
-  if (what === "replace" && !configuration.learners.includes(change.by)) return `there is no learner ${change.by}`;
+  if (configuration.members.every((member) => member.id !== id)) return `member ${id} not found`;
+  if (what === "replace" && !configuration.learners.includes(change.by)) return `learner ${change.by} not found`;
   const next = changed(configuration, change);
   if (next.voters.length === 0) return `${id} is the only voter`;
   const promoted = what === "promote" ? id : what === "replace" ? change.by : undefined;
-  if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return `the learner ${promoted} has not caught up`;
+  if (promoted !== undefined && !hasCaughtUp(raft, promoted)) return `learner ${promoted} has not caught up`;
   const reached = next.voters.filter((voter) => isActive(raft, voter)).length;
-  if (2 * reached <= next.voters.length)
-    return `only ${reached} of the ${next.voters.length} voters that would remain can be reached`;
+  if (2 * reached <= next.voters.length) return `only ${reached} of the ${next.voters.length} resulting voters are reachable`;
   if (!rollCalls.isAnswered(raft, next.voters)) return undefined;
   // A departing leader transfers leadership first, so that the others need not wait for an
   // election. The request is then resent, and the new leader proposes the change.
@@ -331,7 +330,7 @@ function add(raft: Raft, { id, peerAddress, promotable }: Addition): string | un
   const { incoming, learners, members } = raft.configuration;
   const refusal = takenBy(members, peerAddress);
   if (refusal !== undefined) return refusal;
-  if (members.length >= MEMBERS_MAX) return `there are ${MEMBERS_MAX} members already`;
+  if (members.length >= MEMBERS_MAX) return `too many members (limit ${MEMBERS_MAX})`;
   const added: MemberRecord = { id, name: "", peerAddress, clientAddresses: [], incarnation: "", promotable, isAdded: true };
   raft.proposeConfiguration({ voters: incoming, learners: [...learners, id], members: [...members, added] });
   return undefined;
@@ -340,7 +339,7 @@ function add(raft: Raft, { id, peerAddress, promotable }: Addition): string | un
 /** Returns a rejection naming another member that uses one of the address's endpoints, if any. */
 function takenBy(members: readonly MemberRecord[], peerAddress: string, own?: MemberId): string | undefined {
   const taken = members.find((member) => member.id !== own && sharePlace(member.peerAddress, peerAddress));
-  return taken === undefined ? undefined : `there is a member ${taken.name || taken.id} at ${taken.peerAddress}`;
+  return taken === undefined ? undefined : `member ${taken.name || taken.id} already exists at ${taken.peerAddress}`;
 }
 
 function changed(

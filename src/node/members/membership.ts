@@ -234,7 +234,12 @@ export class Membership {
     const { state, post } = this.#context;
     state.trust?.(isRight, wrongDataError);
     if (!isRight) return this.#options.onDiverged();
-    post({ kind: "log", level: "info", message: "the data of this member are right again", fields: { name: identity.name } });
+    post({
+      kind: "log",
+      level: "info",
+      message: "this member's data is consistent with the majority's again",
+      fields: { name: identity.name },
+    });
   }
 
   #save(identity: Identity): void {

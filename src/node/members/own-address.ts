@@ -24,9 +24,9 @@ export function tellOwnAddress(
     if (context.phase !== "open") return;
     if (error !== undefined) {
       const fields = { peerAddress, reason: error.message };
-      return post({ kind: "log", level: "warn", message: "the others do not accept the new address of this member", fields });
+      return post({ kind: "log", level: "warn", message: "the cluster rejected this member's new peer address", fields });
     }
-    post({ kind: "log", level: "info", message: "the others know the new address of this member", fields: { peerAddress } });
+    post({ kind: "log", level: "info", message: "updated this member's peer address in the cluster", fields: { peerAddress } });
     save({ ...context.identity, advertised: advertisedBy(peer, environment) });
   });
 }
@@ -35,8 +35,7 @@ export function tellOwnAddress(
 function warnIfMoved({ identity: { advertised, name }, environment, post }: NodeContext, peer: PeerListener): void {
   if (peer.advertise !== advertised?.address || !advertised.isOwn || advertisedBy(peer, environment).isOwn) return;
   const message =
-    "this machine does not have the address any more at which the others look for this member: " +
-    "say where they reach it (peer.advertise), and it tells them";
+    "this member's advertised peer address no longer belongs to this machine: set peer.advertise to the new address, and the member will announce it";
   const has = environment.machineAddresses?.().join(", ") ?? "";
   post({ kind: "log", level: "warn", message, fields: { name, peerAddress: peer.advertise, has } });
 }

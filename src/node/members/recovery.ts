@@ -26,7 +26,7 @@ export async function recoverMember(
   environment: Pick<Environment, "random" | "machineAddresses">,
 ): Promise<{ readonly identity: Identity; readonly log: RecoveredLog | undefined }> {
   const { identity: bytes, log } = storage.recovered;
-  if (bytes === undefined && log !== undefined) throw lost("identity", "a log is there, and no identity file");
+  if (bytes === undefined && log !== undefined) throw lost("identity", "the log exists, but the identity file is missing");
   const stored =
     bytes === undefined
       ? await beginIdentity(storage, options, environment.random)
@@ -38,7 +38,7 @@ export async function recoverMember(
   const members = identity.phase === "active" && log !== undefined ? memberNames(log) : undefined;
   checkIdentity(identity, { name: options.name === "" ? undefined : options.name, bootstrap: options.bootstrap, state, members });
   if (identity.phase === "active") {
-    if (log === undefined) throw lost("log", "the member has taken part, and its log is gone");
+    if (log === undefined) throw lost("log", "the member was active, but its log is missing");
     return { identity, log };
   }
   // The identity says that the member was restored from a backup, but the log does not.
@@ -47,11 +47,14 @@ export async function recoverMember(
   // An inactive member has no entries and has not voted.
   const hasData = storage.store !== undefined && identity.restored === undefined;
   if (log !== undefined && (hasData || log.lastIndex !== log.base.lastIncludedIndex || log.vote.votedFor !== undefined))
-    throw lost("identity", "the member has taken part, and its identity is of before that");
+    throw lost("identity", "the member was active, but its identity file predates that");
   const hasOthers =
     options.join.length > 0 || Object.keys(options.bootstrap ?? identity.bootstrap ?? {}).some((name) => name !== identity.name);
   if (identity.phase === "joining" && !hasOthers && (identity.removedFrom ?? []).length === 0)
-    throw invalidArgument("join", "the data directory was made to join a cluster, and has not done so yet: say whom to ask");
+    throw invalidArgument(
+      "join",
+      "the data directory was created to join a cluster and has not joined yet: list the members to contact",
+    );
   // A single-node bootstrap has no peers to wait for.
   if (identity.phase === "pending" && identity.founding!.configuration.members.length === 1) {
     const founded = await foundLog(storage, identity);
@@ -102,8 +105,7 @@ export function withAdvertised(options: NodeOptions, { phase, advertised }: Iden
 
 /** Without this check, a cluster's wiped first node would bootstrap a second cluster alongside it. */
 const NOBODY_TO_ASK =
-  "the data directory is empty, and there is nobody to ask for its cluster. Name other members with `join`. " +
-  'To found a new cluster, start once without ifWiped: "replace"';
+  'the data directory is empty, and there is no member to contact. List other members in `join`. To bootstrap a new cluster, start once without ifWiped: "replace"';
 
 async function beginIdentity(storage: Storage, options: NodeOptions, random: Random): Promise<Identity> {
   const { bootstrap, join, peer, defaultName } = options;
@@ -164,12 +166,12 @@ export async function readClockMark(storage: Storage, log: RecoveredLog): Promis
 export const RESTORED_LOG = "the log of a restored backup";
 
 function unfinishedRestore({ lostCluster }: RestoredBackup): EngineError {
-  const found = `a ${lostCluster === undefined ? "restore" : "recovery"} that was not finished, or has lost its log`;
+  const found = `a ${lostCluster === undefined ? "restore" : "recovery"} that is unfinished or has lost its log`;
   const advice =
     lostCluster === undefined
       ? "remove it and restore the backup again"
       : "recover it again (Engine.recover, `d-engine recover`)";
-  return new EngineError("CORRUPT", `the data directory holds ${found}: ${advice}`, {
+  return new EngineError("CORRUPT", `the data directory contains ${found}: ${advice}`, {
     path: "log",
     offset: 0,
     expected: RESTORED_LOG,

@@ -73,15 +73,15 @@ export async function loadBackup(
   const kv = restoring.finish({ index, term: 1 });
   if (kv instanceof SnapshotFault) throw streamFault(kv, lastAt);
   if (kv.revision !== revision || kv.compactRevision !== compactRevision || kv.clockMs !== clockMs)
-    throw corruptBackup(0, "a description of what follows", "that of another state");
+    throw corruptBackup(0, "a description that matches the data", "the description of a different state");
   return { ...read, kv, keys: table.keys };
 }
 
 function streamFault({ reason }: SnapshotFault, offset: number): EngineError {
-  if (reason !== "version") return corruptBackup(offset, "the stream of a state", reason);
-  return new EngineError("INCOMPATIBLE", "the backup was made by a later version of this program", {
+  if (reason !== "version") return corruptBackup(offset, "a valid snapshot stream", reason);
+  return new EngineError("INCOMPATIBLE", "the backup was created by a newer version of d-engine", {
     what: "snapshot stream",
-    found: "a later version",
+    found: "a newer version",
     supported: String(SNAPSHOT_VERSION),
   });
 }
@@ -118,7 +118,7 @@ export async function writeRestoredMember(options: RestoredMemberOptions): Promi
   const { storage, random, backup, name, bootstrap, bumpRevision } = options;
   const revision = backup.description.revision + bumpRevision;
   if (!Number.isSafeInteger(revision))
-    throw invalidArgument("bumpRevision", `${backup.description.revision} cannot be raised by so much`);
+    throw invalidArgument("bumpRevision", `revision ${backup.description.revision} cannot be bumped by that much`);
   const restored = restoredBackup(backup, bumpRevision);
   const identity = newIdentity({ name, bootstrap, restored }, random);
   const { memberId, incarnation } = identity;

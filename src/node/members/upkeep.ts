@@ -86,7 +86,7 @@ export class Upkeep implements TurnPart {
     if (by === undefined) return false;
     const voters = incoming.map((id) => (id === gone ? by : id));
     const change = { voters, learners: learners.map((id) => (id === by ? gone : id)) };
-    return this.#propose(raft, change, [gone], "a voter is gone: a learner takes over its vote", { learner: nameOf(raft, by) });
+    return this.#propose(raft, change, [gone], "replacing an unreachable voter with a learner", { learner: nameOf(raft, by) });
   }
 
   /** Demotes as few unreachable voters as possible while leaving an odd number. */
@@ -96,7 +96,7 @@ export class Upkeep implements TurnPart {
     const voters = incoming.filter((id) => !leaving.includes(id));
     if (voters.length < VOTERS_MIN || voters.length % 2 === 0) return false;
     const change = { voters, learners: [...learners, ...leaving] };
-    return this.#propose(raft, change, leaving, "voters are gone: the others go on without their votes", {
+    return this.#propose(raft, change, leaving, "demoting unreachable voters", {
       voters: voters.length,
     });
   }
@@ -104,7 +104,7 @@ export class Upkeep implements TurnPart {
   #remove(raft: Raft, gone: MemberId): void {
     const { incoming: voters, learners } = raft.configuration;
     const change = { voters, learners: learners.filter((id) => id !== gone) };
-    this.#propose(raft, change, [gone], "a learner is gone: it is removed", {});
+    this.#propose(raft, change, [gone], "removing an unreachable learner", {});
   }
 
   #propose(

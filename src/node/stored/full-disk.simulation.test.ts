@@ -24,7 +24,7 @@ async function fillDisk(engine: Engine, most = 500): Promise<EngineError<"NO_SPA
       return error;
     }
   }
-  return assert.fail("the disk does not fill up");
+  return assert.fail("the disk did not fill up");
 }
 
 test("a single node on a full disk rejects only growth, and needs no restart once space is freed", async () => {
@@ -46,7 +46,7 @@ test("a single node on a full disk rejects only growth, and needs no restart onc
   await cluster.clock.advance(10_000);
   assert.equal(engine.state.kind, "full", "there is no space yet");
   cluster.disk("n1", "ok");
-  await until(cluster, "it is ready again", () => engine.state.kind === "ready");
+  await until(cluster, "the node is ready again", () => engine.state.kind === "ready");
   await engine.put("x", "1");
   await cluster.clock.advance(2_000);
   cluster.disk("n1", "full");
@@ -59,7 +59,7 @@ test("a single node on a full disk rejects only growth, and needs no restart onc
 });
 
 for (const isCompacted of [false, true]) {
-  const what = isCompacted ? "and compacted, with a history that is kept for ever" : "with the history that is kept by default";
+  const what = isCompacted ? "and compacted, with history kept forever" : "with the default history retention";
   test(`a disk filled with a node's own data regains space after everything is deleted ${what}`, async () => {
     const cluster = await createTestCluster({ nodes: 1, seed: 21, engine: isCompacted ? { history: "forever" } : {} });
     const engine = cluster.engine("n1");
@@ -72,7 +72,7 @@ for (const isCompacted of [false, true]) {
       await fillDisk(engine, 5_000);
       const { revision } = await engine.delete({ prefix: "k" });
       if (isCompacted) await engine.maintenance.compact(revision);
-      await until(cluster, `round ${round}: there is room`, () => engine.state.kind === "ready");
+      await until(cluster, `round ${round}: space is available`, () => engine.state.kind === "ready");
       for (let i = 0; i < 20; i++) await engine.put(`k${i}`, VALUE);
     }
     await cluster.crash("n1");
@@ -116,9 +116,9 @@ for (const full of ["the leader", "a follower", "every member"] as const) {
       await (await cluster.leader()).put(`k${i}`, VALUE).catch(() => {});
       await cluster.clock.advance(10);
     }
-    await until(cluster, "they say so", () => hurt.every((one) => one.state.kind === "full"));
+    await until(cluster, "the affected members report a full disk", () => hurt.every((one) => one.state.kind === "full"));
     await (await cluster.leader()).delete({ prefix: "k" });
-    await until(cluster, "there is room", () => cluster.engines.every((one) => one.state.kind === "ready"));
+    await until(cluster, "space is available", () => cluster.engines.every((one) => one.state.kind === "ready"));
     for (const engine of cluster.engines) await engine.put(`after ${engine.name}`, VALUE);
     assert.equal((await follower.range({ all: true })).kvs.length, 3);
     await cluster.close();
@@ -134,11 +134,11 @@ test("a node that exhausts its reserve fails with an error, and has lost nothing
   let deletions = 0;
   try {
     for (; deletions < 2_000; deletions++) await engine.delete(`nothing${deletions}`);
-    assert.fail("the reserve is never used up");
+    assert.fail("the reserve was never exhausted");
   } catch (error) {
     assert.ok(EngineError.is(error, "UNAVAILABLE"), String(error));
   }
-  assert.ok(deletions > 20, `${deletions} deletions found room`);
+  assert.ok(deletions > 20, `${deletions} deletions fit`);
   assert.ok(engine.state.kind === "failed" && engine.state.error.code === "NO_SPACE");
   await assert.rejects(engine.put("x", "1"), { code: "UNAVAILABLE", mayHaveApplied: false });
   cluster.disk("n1", "ok");
@@ -165,7 +165,7 @@ test("a leader with a full disk transfers leadership to a member with space, and
   assert.equal(
     (await before.get("a", { consistency: "eventual" }))?.text(),
     "1",
-    "eventual reads go on at the member with the full disk",
+    "the member with the full disk still serves eventual reads",
   );
   cluster.disk(before.name, "ok");
   await cluster.settle();
@@ -181,13 +181,13 @@ test("deletes and votes continue when all members' disks are full", async () => 
   for (const { name } of cluster.engines) cluster.disk(name, "full");
   const writers = cluster.engines.map((engine) => fillDisk(engine));
   for (const error of await Promise.all(writers)) assert.equal(error.details.of, "disk");
-  await until(cluster, "all say so", () =>
+  await until(cluster, "all members report a full disk or no quorum", () =>
     cluster.engines.every((one) => one.state.kind === "full" || one.state.kind === "noQuorum"),
   );
   for (let i = 0; i < 5; i++) await cluster.engines[i % 3]!.delete(`k${i}`);
   const leader = await cluster.leader();
   cluster.pause(leader.name);
-  await until(cluster, "a vote finds room", () => cluster.engines.some((one) => one !== leader && one.isLeader()));
+  await until(cluster, "a vote can still be persisted", () => cluster.engines.some((one) => one !== leader && one.isLeader()));
   cluster.resume(leader.name);
   await cluster.clock.advance(5_000);
   await cluster.engines[0]!.delete("k7");
@@ -210,15 +210,15 @@ test("if a majority's disks are full but the leader's is not, growth is rejected
   assert.ok(error.details.of === "disk" && !error.mayHaveApplied && error.details.used > 0);
   // Every member's callers get the error, even if that member's own disk has space.
   for (const engine of cluster.engines) {
-    await until(cluster, `${engine.name} says so`, () => engine.state.kind === "full");
+    await until(cluster, `${engine.name} reports a full disk`, () => engine.state.kind === "full");
     await assert.rejects(engine.put("x", "1"), { code: "NO_SPACE", mayHaveApplied: false });
   }
   for (let i = 0; i < 20; i++) await leader.delete(`k${i}`);
   await cluster.clock.advance(10_000);
-  assert.ok(lease.remainingMs() > 0, "the lease was renewed all the time");
+  assert.ok(lease.remainingMs() > 0, "the lease was renewed throughout");
   const brief = await leader.lease({ ttlMs: 60_000 });
   await brief.revoke();
-  assert.ok(leader.isLeader(), "the leader does not hand over, because no other member has more space");
+  assert.ok(leader.isLeader(), "the leader does not transfer leadership, because no other member has more space");
   for (const { name } of followers) cluster.disk(name, "ok");
   await cluster.settle();
   for (const engine of cluster.engines) await engine.put(`after ${engine.name}`, VALUE);
@@ -235,11 +235,11 @@ test("if one follower's disk is full and the other is down, growth is rejected u
   for (let i = 0; full.state.kind !== "full"; i++) await leader.put(`k${i % 10}`, VALUE);
   await leader.put("b", "two members have room");
   await cluster.crash(down.name);
-  await until(cluster, "the leader says so", () => leader.state.kind === "full");
+  await until(cluster, "the leader reports a full disk", () => leader.state.kind === "full");
   await assert.rejects(leader.put("c", VALUE), { code: "NO_SPACE", mayHaveApplied: false });
   await leader.delete("a");
   await cluster.restart(down.name);
-  await until(cluster, "there is room", () => leader.state.kind === "ready");
+  await until(cluster, "space is available", () => leader.state.kind === "ready");
   await leader.put("c", VALUE);
   await cluster.close();
 });
@@ -251,7 +251,7 @@ test("a follower with a full disk uses at most half its reserve for growth, and 
   await cluster.clock.advance(3_000);
   cluster.disk(follower.name, "full");
   for (let i = 0; i < 200; i++) await leader.put(`k${i}`, VALUE);
-  await until(cluster, "it is full", () => follower.state.kind === "full");
+  await until(cluster, "the follower reports a full disk", () => follower.state.kind === "full");
   await cluster.clock.advance(20_000);
   assert.equal(follower.state.kind, "full", "the follower has not failed");
   assert.equal(leader.isLeader(), true);
@@ -274,7 +274,7 @@ test("a leader whose disk stalls for an election timeout transfers leadership wi
   }
   assert.ok(another(), "another member leads");
   const after = await cluster.leader();
-  assert.equal(after.leader()!.term, term + 1, "the leader has handed over, and nobody has campaigned");
+  assert.equal(after.leader()!.term, term + 1, "leadership was transferred, with no other election");
   await after.put("c", "1");
   assert.equal((await before.get("b"))?.text(), "1");
   cluster.disk(before.name, "ok");

@@ -78,11 +78,11 @@ export class MachineRestoring implements StateRestoring {
 
   /** The new state. Available only after finish() has succeeded. */
   get machine(): NodeMachine {
-    assert(this.#kv !== undefined, "a state is used once it is whole");
+    assert(this.#kv !== undefined, "the state must be fully restored before it is used");
     return { kv: this.#kv, table: this.#table };
   }
 }
 
 function describe(fault: SnapshotFault | undefined): string | undefined {
-  return fault === undefined ? undefined : `the snapshot stream is wrong at byte ${fault.offset}: ${fault.reason}`;
+  return fault === undefined ? undefined : `invalid snapshot stream at byte ${fault.offset}: ${fault.reason}`;
 }

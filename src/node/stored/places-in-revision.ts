@@ -45,7 +45,7 @@ class PlaceMap {
   }
 
   set(ref: number, place: number): void {
-    assert(ref !== 0, "a record has a reference");
+    assert(ref !== 0, "a record reference must be nonzero");
     if (place === 0) {
       this.delete(ref);
       return;

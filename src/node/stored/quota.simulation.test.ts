@@ -22,7 +22,7 @@ async function fill(engine: Engine, prefix: string, most = 2_000): Promise<{ tak
       return { taken, refusal: error };
     }
   }
-  return assert.fail("nothing was refused");
+  return assert.fail("no write was rejected");
 }
 
 async function until(cluster: TestCluster, holds: () => boolean): Promise<void> {
@@ -181,7 +181,7 @@ test("new keys are rejected above keysMax, and accepted again once there are few
   const results: PromiseSettledResult<unknown>[] = [];
   for (let i = 0; i < 120; i++) results.push(...(await Promise.allSettled([leader.put(`k${i}`, "1")])));
   const refused = results.filter((one) => one.status === "rejected");
-  assert.ok(refused.length >= 20 && refused.length <= 21, `${refused.length} refused`);
+  assert.ok(refused.length >= 20 && refused.length <= 21, `${refused.length} rejected`);
   const first = refused[0] as PromiseRejectedResult;
   assert.ok(EngineError.is(first.reason, "NO_SPACE") && first.reason.details.of === "keys" && first.reason.details.max === 100);
   await leader.delete({ prefix: "k1" });

@@ -89,7 +89,7 @@ export class SnapshotMaker {
     try {
       await writer.writeAll(source, async () => {
         await this.#options.pause();
-        if (this.#stopped) throw new EngineError("CLOSED", "the node stops", {});
+        if (this.#stopped) throw new EngineError("CLOSED", "the node is stopping", {});
       });
       // Other members may have committed entries that are not yet durable here, and the log must
       // contain the snapshot's last entry.

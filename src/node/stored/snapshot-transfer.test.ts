@@ -93,7 +93,7 @@ test("a sender rewinds to the last acknowledged byte, and aborts if the receiver
   assert.equal(await sent(), "300+100 400+100 500+100 600+0");
   ack(600);
   sender.poll(2_000);
-  assert.equal(await sent(), "600+0", "the end is sent again, too");
+  assert.equal(await sent(), "600+0", "the final chunk is resent too");
   ack(0);
   sender.poll(3_000);
   assert.equal(await sent(), "");

@@ -250,7 +250,7 @@ export class SnapshotReceiver<Restoring extends StateRestoring> {
     await sink.prepare?.(restoring, () => this.#acknowledge("installing"));
     if (this.#done) return;
     const wanted = this.#options.onComplete();
-    if (wanted === undefined) return this.giveUp("the snapshot is no longer wanted");
+    if (wanted === undefined) return this.giveUp("the snapshot is no longer needed");
     this.installing = true;
     await sink.commit(wanted);
     if (this.#done) return;

@@ -201,7 +201,7 @@ export class Snapshots implements TurnPart {
     this.#maker?.stop();
     this.#writer?.stop();
     this.#stopSending();
-    this.#receiver?.giveUp("the node stops");
+    this.#receiver?.giveUp("the node is stopping");
   }
   isIdle(): boolean {
     return false;
@@ -328,10 +328,10 @@ export class Snapshots implements TurnPart {
     if (current !== undefined && current.from === from && current.transfer === begin.transfer) return current.onBeginAgain();
     // The leader resends this message, so the node can wait until there is space.
     if (current?.installing === true || !wanted || !state.isReady || storage.full) return;
-    current?.giveUp("another transfer began");
+    current?.giveUp("superseded by another transfer");
     const fields = { from, index: begin.meta.lastIncludedIndex };
     const report = (message: string): void => this.#context.post({ kind: "log", level: "info", message, fields });
-    report("receives a snapshot");
+    report("receiving snapshot");
     const sink = this.#createSink(begin.meta);
     const receiver: SnapshotReceiver<StateRestoring> = new SnapshotReceiver({
       from,
@@ -350,11 +350,11 @@ export class Snapshots implements TurnPart {
           this.#context.raft.onSnapshotInstalled(meta, resetLog);
           this.#install(restoring, meta);
           if (sink instanceof StoreSink) this.#goOnIn(sink);
-          report("has installed a snapshot");
+          report("installed snapshot");
         });
       },
       onGivenUp: () => {
-        report("has given up a snapshot");
+        report("aborted snapshot transfer");
         this.#context.raft?.abandonSnapshotInstall();
         if (this.#receiver === receiver) this.#receiver = undefined;
       },
@@ -387,6 +387,6 @@ export class Snapshots implements TurnPart {
     const receiver = this.#receiver;
     if (receiver === undefined || receiver.installing) return;
     if (this.#context.raft?.pendingSnapshot?.lastIncludedIndex !== receiver.meta.lastIncludedIndex)
-      receiver.giveUp("no longer wanted");
+      receiver.giveUp("no longer needed");
   }
 }

@@ -32,8 +32,8 @@ export class StateStream {
     const kept = this.#kept.find((slice) => slice.offset === offset);
     if (kept !== undefined) return kept.bytes;
     if (offset !== this.#end) {
-      throw new EngineError("INTERNAL", "a stream of the state was read at a wrong offset", {
-        invariant: "a stream of the state is read where it was left",
+      throw new EngineError("INTERNAL", "snapshot stream read at an invalid offset", {
+        invariant: "a snapshot stream must be read sequentially",
       });
     }
     for (;;) {

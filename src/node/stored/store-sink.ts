@@ -37,11 +37,11 @@ export class StoreSink implements SnapshotSink<StateRestoring> {
 
   /** Discards the stream, since prepare() writes the state that was built from it. */
   write(): Promise<void> {
-    return this.#isOver ? Promise.reject(new Error("it was given up")) : Promise.resolve();
+    return this.#isOver ? Promise.reject(new Error("the snapshot was aborted")) : Promise.resolve();
   }
 
   async prepare(restoring: StateRestoring, onProgress: () => void): Promise<void> {
-    assert(restoring instanceof MachineRestoring, "a store holds key-value data");
+    assert(restoring instanceof MachineRestoring, "a record store can hold only key-value data");
     const { storage, meta, pause } = this.#options;
     this.#writer = new StoreWriter({
       storage,
@@ -65,7 +65,7 @@ export class StoreSink implements SnapshotSink<StateRestoring> {
   }
 
   async commit(options: { readonly resetLog: boolean }): Promise<void> {
-    assert(this.#store !== undefined, "what is committed was prepared");
+    assert(this.#store !== undefined, "prepare() must precede commit()");
     await this.#store.name(options);
     this.#isOver = true;
   }

@@ -164,12 +164,12 @@ async function reopen(life: Life, seed: number, context: string): Promise<void> 
   life.crash = crashOf(port);
   const { store } = storage;
   if (store === undefined) {
-    assert.equal(life.named, 0, `${context}: a store that was named must be there`);
+    assert.equal(life.named, 0, `${context}: a store that the log references must exist`);
     throw new SimulatedCrash();
   }
   const { machine, stored } = await loadStoredState(store, seededRandom(seed), () => {});
   const index = machine.kv.appliedIndex;
-  assert.ok(index >= life.named, `${context}: ${index} is below ${life.named}, which the log has named`);
+  assert.ok(index >= life.named, `${context}: ${index} is below ${life.named}, which the log references`);
   assert.ok(index <= storage.lastIndex && index >= storage.firstIndex - 1, `${context}: ${index} is in the log`);
   assert.equal(standingOf(machine.kv), life.hashes.get(index), `${context}: the state after entry ${index}`);
   assert.equal(storage.recovered.log!.base.lastIncludedIndex, index);
@@ -195,7 +195,7 @@ test("after a power failure, the store holds the complete state as of some entry
     const fileSystem = newSim(seed);
     const life = await begin(fileSystem, seed, { revisionsMax: [5, 20, 100][seed % 3]!, bytesMax: 1 << 20 });
     for (let opening = 0; opening < 4; opening++) {
-      const context = `seed ${seed}, opening ${opening}`;
+      const context = `seed ${seed}, run ${opening}`;
       if (draw(4) > 0) fileSystem.crashAfterOperations(40 + draw(400));
       try {
         for (let step = 0; step < 60; step++) {
@@ -221,7 +221,7 @@ test("after a power failure, the store holds the complete state as of some entry
       }
     }
   }
-  assert.ok(batches > 400 && namings > 100, `${batches} batches, ${namings} openings after a naming`);
+  assert.ok(batches > 400 && namings > 100, `${batches} batches, ${namings} runs with a referenced store`);
 });
 
 test("a batch that hits a full disk is abandoned, and the next succeeds once there is space", async () => {
@@ -277,7 +277,7 @@ test("a state streamed from one store is restored into another, which replaces t
   for (;;) {
     const bytes = await stream.read(offset);
     if (bytes.byteLength === 0) break;
-    assert.deepEqual(await stream.read(offset), bytes, "bytes that are not acknowledged are read again");
+    assert.deepEqual(await stream.read(offset), bytes, "unacknowledged bytes can be read again");
     assert.equal(restoring.write(bytes), undefined);
     offset += bytes.byteLength;
     stream.onAcked(offset);
@@ -311,12 +311,12 @@ test("a state streamed from one store is restored into another, which replaces t
   target.fileSystem.crash();
   await reopen(target, 12, "the target");
   assert.notEqual(target.storage.store!.file, old);
-  assert.ok(!target.fileSystem.paths().some((path) => path.includes(old)), "the old store is gone");
+  assert.ok(!target.fileSystem.paths().some((path) => path.includes(old)), "the old store is removed");
   for (let step = 0; step < 40; step++) {
     await apply(target, draw);
     target.writer.poll();
     await target.writer.settled();
   }
   target.fileSystem.crash();
-  await reopen(target, 13, "the target, gone on");
+  await reopen(target, 13, "the target, after further writes");
 });

@@ -176,8 +176,8 @@ export class StoreWriter {
   async writeAll(): Promise<StateStore> {
     const target = this.#begin();
     if (target === undefined)
-      throw new EngineError("INTERNAL", "the log entry of the state is not known", {
-        invariant: "the log entry of a stored state is known",
+      throw new EngineError("INTERNAL", "the state's last log entry is unknown", {
+        invariant: "a stored state's last log entry must be known",
       });
     this.#target = target;
     try {
@@ -343,7 +343,7 @@ export class StoreWriter {
   }
 
   #check(): void {
-    if (this.#stopped) throw new EngineError("CLOSED", "the node stops", {});
+    if (this.#stopped) throw new EngineError("CLOSED", "the node is stopping", {});
   }
 
   async #flush(store: StateStore, batch: Batch, whole: boolean): Promise<void> {

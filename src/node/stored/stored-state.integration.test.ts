@@ -78,7 +78,7 @@ const HARMS: readonly {
   harm(path: string, fileSystem: FailingFileSystem): void;
   readonly code: string;
 }[] = [
-  { name: "is cut", harm: (path) => truncateSync(path, 20_000), code: "CORRUPT" },
+  { name: "is truncated", harm: (path) => truncateSync(path, 20_000), code: "CORRUPT" },
   {
     name: "is overwritten",
     harm: (path) => {
@@ -108,7 +108,7 @@ for (const { name, harm, code } of HARMS) {
         }
       }
       const { state } = engine;
-      assert.ok(state.kind === "failed", `it is ${state.kind}`);
+      assert.ok(state.kind === "failed", `the state is ${state.kind}`);
       assert.equal(state.error.code, code);
       if (EngineError.is(state.error, "CORRUPT")) {
         assert.equal(state.error.details.path, harmed);

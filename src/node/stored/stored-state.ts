@@ -65,7 +65,7 @@ export async function loadStoredState(
   readonly stored: StoredSoFar | undefined;
 }> {
   const { header } = store;
-  assert(header !== undefined, "a store that the log names has a header");
+  assert(header !== undefined, "a store that the log references must have a header");
   const table = createTable({ hashSeed: { low: random.uint32(), high: random.uint32() } });
   const loading = new Loading(store, table, onProgress);
   await loading.pages();
@@ -169,8 +169,8 @@ class Loading {
     const fault = this.restoring.write(bytes);
     if (fault === undefined) return;
     if (fault.reason === "version") {
-      const what = { what: `format of ${this.#store.file}`, found: "a later version", supported: "that of this program" };
-      throw new EngineError("INCOMPATIBLE", "the store was written by a later version of this program", what);
+      const what = { what: `format of ${this.#store.file}`, found: "a newer version", supported: "this version's format" };
+      throw new EngineError("INCOMPATIBLE", "the store was written by a newer version of d-engine", what);
     }
     throw wrong(this.#store, `${fault.reason} at byte ${fault.offset} of the stream`);
   }
@@ -180,10 +180,15 @@ class Loading {
       put: (keyAt, keyBytes, _at, end) => onRecord(page.subarray(keyAt, keyAt + keyBytes), keyAt + keyBytes, end),
       delete: () => {},
     });
-    assert(problem === undefined, "what a store answers can be read");
+    assert(problem === undefined, "records returned by a store must be well-formed");
   }
 }
 
 function wrong({ file }: StateStore, found: string): EngineError<"CORRUPT"> {
-  return new EngineError("CORRUPT", `${file} holds no state: ${found}`, { path: file, offset: 0, expected: "a state", found });
+  return new EngineError("CORRUPT", `${file} does not contain a valid state: ${found}`, {
+    path: file,
+    offset: 0,
+    expected: "a valid state",
+    found,
+  });
 }

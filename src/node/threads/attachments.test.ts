@@ -28,7 +28,7 @@ function create(): {
       told.messages.push(...messages);
       for (const message of messages) {
         if (message.kind !== "watched") continue;
-        assert.ok(!first.taken.includes(message.bytes.buffer), "another thread has taken this buffer before");
+        assert.ok(!first.taken.includes(message.bytes.buffer), "this buffer was already transferred to another thread");
         if (takers.get(message.bytes.buffer) === own) told.taken.push(message.bytes.buffer);
       }
     },

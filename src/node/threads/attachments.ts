@@ -49,7 +49,9 @@ export class Attachments {
     while (this.#attached.has(own)) own++;
     if (own > ATTACHMENTS_MAX) {
       const limit = { limit: "attachments", max: ATTACHMENTS_MAX, retryAfterMs: RETRY_AFTER_RESOURCE_MS };
-      const error = toWire(new EngineError("OVERLOADED", `${ATTACHMENTS_MAX} threads have this engine already`, limit));
+      const error = toWire(
+        new EngineError("OVERLOADED", `too many threads attached to this engine (limit ${ATTACHMENTS_MAX})`, limit),
+      );
       port.post([{ kind: "openFailed", error }, { kind: "closed" }], own, NO_TAKERS);
       port.close();
       return undefined;

@@ -59,8 +59,8 @@ test("writes that arrive during every iteration do not starve the event loop", a
     });
     turn();
   });
-  assert.equal(turns, 2, "only the first write has got a turn at once");
+  assert.equal(turns, 2, "only the first write triggers an immediate iteration");
   turn();
   receiveWrite();
-  assert.equal(turns, 4, "a write that travels alone gets one again");
+  assert.equal(turns, 4, "a lone write triggers an immediate iteration again");
 });

@@ -17,9 +17,9 @@ export async function loadStateMachine({ module, options }: StateMachineModule, 
     // known only at runtime.
     loaded = (await import(/* webpackIgnore: true */ /* @vite-ignore */ module)) as { readonly default?: unknown };
   } catch (cause) {
-    throw refused(`${module} cannot be loaded: ${String(cause)}`, cause);
+    throw refused(`failed to load ${module}: ${String(cause)}`, cause);
   }
-  if (typeof loaded.default !== "function") throw refused(`${module} has no function as its default export`);
+  if (typeof loaded.default !== "function") throw refused(`the default export of ${module} is not a function`);
   return openStateMachine(loaded.default as OpenStateMachine, { name: module, options, dataDir });
 }
 
@@ -35,10 +35,10 @@ export async function openStateMachine<Options>(
   try {
     machine = await open(options, { dataDir });
   } catch (cause) {
-    throw refused(`${name} does not open: ${String(cause)}`, cause);
+    throw refused(`failed to open ${name}: ${String(cause)}`, cause);
   }
   for (const method of ["apply", "read", "snapshot", "restore"] as const) {
-    if (typeof machine?.[method] !== "function") throw refused(`${name} returned something that has no ${method}()`);
+    if (typeof machine?.[method] !== "function") throw refused(`${name} returned a value without a ${method}() method`);
   }
   return machine as StateMachine;
 }

@@ -58,7 +58,7 @@ async function fill(node: LocalRaftNode, count: number): Promise<void> {
 }
 
 for (const isAsync of [false, true]) {
-  test(`a reopened node restores its state machine from a snapshot ${isAsync ? "of promised pieces" : "of pieces"} and applies the rest`, async () => {
+  test(`a reopened node restores its state machine from a snapshot ${isAsync ? "of async chunks" : "of chunks"} and applies the rest`, async () => {
     const dataDir = `restored ${isAsync}`;
     const first = await open(dataDir, { isAsync });
     await fill(first.node, 200);
@@ -119,7 +119,7 @@ test("the commands of a large entry are applied in small groups, and their resul
     return apply(commands);
   };
   await Promise.all(Array.from({ length: 1_000 }, (_, i) => node.propose(bytes(String(i)))));
-  assert.ok(Math.max(...sizes) <= 256, `${Math.max(...sizes)} at once`);
+  assert.ok(Math.max(...sizes) <= 256, `largest batch: ${Math.max(...sizes)} commands`);
   assert.equal(machine.texts.length, 1_000);
   await node.close();
 });
@@ -150,7 +150,7 @@ test("over real connections, all members apply the same commands even if a state
     opened[2] = again;
     assert.equal(Buffer.from(await again.node.read(bytes("count"), { timeoutMs: 30_000 })).toString(), "303");
     await n2.node.read(bytes("count"));
-    assert.equal(again.machine.restored >= 1, true, "the entries that the member lacked were gone");
+    assert.equal(again.machine.restored >= 1, true, "the member must catch up from a snapshot");
     assert.deepEqual(again.machine.texts, n1.machine.texts);
     assert.deepEqual(n2.machine.texts, n1.machine.texts);
     // The logs must still hold the commands as proposed, even though each state machine overwrites

@@ -40,17 +40,17 @@ export class UserMachine {
     try {
       answers = this.#machine.apply(commands);
     } catch (cause) {
-      throw this.#broken(`threw while it applied entry ${index}`, `applies entry ${index} without throwing`, cause);
+      throw this.#broken(`threw while applying entry ${index}`, `must apply entry ${index} without throwing`, cause);
     }
     this.#noteSlow("apply", began);
-    const wanted = `answers each command of entry ${index} with bytes`;
+    const wanted = `must return bytes for each command of entry ${index}`;
     if (!Array.isArray(answers))
-      throw this.#broken(`did not return an array of answers for entry ${index}: apply() must not be async`, wanted);
+      throw this.#broken(`did not return an array of results for entry ${index}: apply() must not be async`, wanted);
     if (answers.length !== commands.length)
-      throw this.#broken(`returned ${answers.length} answers for the ${commands.length} commands of entry ${index}`, wanted);
+      throw this.#broken(`returned ${answers.length} results for the ${commands.length} commands of entry ${index}`, wanted);
     for (const answer of answers as readonly unknown[]) {
       if (!(answer instanceof Uint8Array))
-        throw this.#broken(`returned an answer for entry ${index} that is not a Uint8Array`, wanted);
+        throw this.#broken(`returned a result for entry ${index} that is not a Uint8Array`, wanted);
     }
     return answers as readonly Uint8Array[];
   }
@@ -90,10 +90,10 @@ export class UserMachine {
     try {
       await this.#machine.restore(this.#pieces(store, stream));
     } catch (cause) {
-      if (stream.fault === undefined) throw this.#broken(`could not restore ${place}`, `restores ${place}`, cause);
+      if (stream.fault === undefined) throw this.#broken(`failed to restore ${place}`, `must restore ${place}`, cause);
     }
     if (stream.fault !== undefined) throw stream.fault as Error;
-    if (!stream.isWhole) throw this.#broken(`has not read ${place} to its end`, `reads ${place} to its end`);
+    if (!stream.isWhole) throw this.#broken(`did not read ${place} to the end`, `must read ${place} to the end`);
   }
 
   async *#pieces(store: StateStore, stream: { fault: unknown; isWhole: boolean }): AsyncGenerator<Uint8Array, void> {
@@ -103,7 +103,7 @@ export class UserMachine {
       new EngineError("CORRUPT", `${store.file}: ${found}`, {
         path: store.file,
         offset: 0,
-        expected: "an image of a user's state machine",
+        expected: "a snapshot of a custom state machine",
         found,
       });
     for (;;) {
@@ -138,7 +138,7 @@ export class UserMachine {
     const now = this.#clock.now();
     if (now - began < SLOW_MS || now - this.#slowToldAt < SLOW_TOLD_EVERY_MS) return;
     this.#slowToldAt = now;
-    this.log("warn", "the state machine is slow and delays its node", { machine: this.name, call, ms: Math.round(now - began) });
+    this.log("warn", "slow state machine call blocked the node", { machine: this.name, call, ms: Math.round(now - began) });
   }
 
   #broken(what: string, invariant: string, ...thrown: readonly unknown[]): EngineError {
@@ -159,6 +159,6 @@ export function describeThrown(error: unknown): string {
   try {
     return String(error);
   } catch {
-    return "something that has no text";
+    return "(unprintable value)";
   }
 }

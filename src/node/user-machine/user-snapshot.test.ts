@@ -54,11 +54,11 @@ test("a stream that is truncated, corrupted or of another kind is rejected", asy
   const bytes = await stream(new UserSnapshotSource([new Uint8Array([1, 2, 3, 4, 5])], still), 64);
   assert.equal(follow(bytes, []).wrong, undefined);
   for (let length = 0; length < bytes.byteLength; length++)
-    assert.notEqual(follow(bytes.subarray(0, length), []).wrong, undefined, `cut to ${length}`);
+    assert.notEqual(follow(bytes.subarray(0, length), []).wrong, undefined, `truncated to ${length}`);
   for (let at = 0; at < bytes.byteLength; at++) {
     const changed = bytes.slice();
     changed[at]! ^= 1;
-    assert.notEqual(follow(changed, []).wrong, undefined, `changed at ${at}`);
+    assert.notEqual(follow(changed, []).wrong, undefined, `corrupted at ${at}`);
     const restoring = new UserRestoring();
     assert.notEqual(restoring.write(changed) ?? restoring.finish(), undefined);
   }

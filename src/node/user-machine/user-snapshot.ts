@@ -83,7 +83,7 @@ export class UserSnapshotSource implements SnapshotSource {
       this.#exhausted = true;
       return undefined;
     }
-    if (!(value instanceof Uint8Array)) throw new TypeError("snapshot() returned a piece that is not a Uint8Array");
+    if (!(value instanceof Uint8Array)) throw new TypeError("snapshot() returned a chunk that is not a Uint8Array");
     return value;
   }
 
@@ -103,7 +103,7 @@ function iteratorOf(image: Iterable<Uint8Array> | AsyncIterable<Uint8Array>): Pi
   // The machine is user code, so its return type cannot be trusted.
   const given = image as Partial<Iterable<Uint8Array> & AsyncIterable<Uint8Array>> | null | undefined;
   const iterator = given?.[Symbol.asyncIterator]?.() ?? given?.[Symbol.iterator]?.();
-  if (iterator === undefined) throw new TypeError("snapshot() returned nothing that can be iterated");
+  if (iterator === undefined) throw new TypeError("snapshot() did not return an iterable");
   return iterator;
 }
 
@@ -140,9 +140,9 @@ export class UserSnapshotReader {
         return all.subarray(0, 0);
       }
       const view = new DataView(all.buffer, all.byteOffset, all.byteLength);
-      if (view.getUint32(0, true) !== MAGIC) return "it is no snapshot of a user's state machine";
+      if (view.getUint32(0, true) !== MAGIC) return "not a snapshot of a custom state machine";
       const version = view.getUint32(4, true);
-      if (version !== USER_SNAPSHOT_VERSION) return `its version is ${version}, this program reads ${USER_SNAPSHOT_VERSION}`;
+      if (version !== USER_SNAPSHOT_VERSION) return `unsupported snapshot version ${version}, expected ${USER_SNAPSHOT_VERSION}`;
       this.#headed = true;
       all = all.subarray(USER_SNAPSHOT_HEAD_BYTES);
     }
@@ -155,9 +155,9 @@ export class UserSnapshotReader {
   /** Call after the last write. Returns an error message if the stream is invalid. */
   finish(): string | undefined {
     const held = this.#held;
-    if (!this.#headed || held.byteLength < USER_SNAPSHOT_FOOT_BYTES) return "it ends too early";
+    if (!this.#headed || held.byteLength < USER_SNAPSHOT_FOOT_BYTES) return "truncated snapshot";
     const stored = new DataView(held.buffer, held.byteOffset, held.byteLength).getUint32(0, true);
-    return stored === this.#crc ? undefined : "its checksum is wrong";
+    return stored === this.#crc ? undefined : "snapshot checksum mismatch";
   }
 }
 

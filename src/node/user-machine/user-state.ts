@@ -112,7 +112,7 @@ export class UserState implements ReplicatedState {
 
   begin(entry: StateEntry, call: CallId | undefined): void {
     assert(this.isReady, "nothing is applied while a snapshot is being restored");
-    assert(this.#entry === undefined, "one entry is applied at a time");
+    assert(this.#entry === undefined, "the previous entry must be finished before the next begins");
     const wantResults = call !== undefined;
     this.#entry = entry;
     this.#wantResults = wantResults;
@@ -196,7 +196,7 @@ export class UserState implements ReplicatedState {
   }
   snapshot(): SnapshotSource | undefined {
     if (!this.isReady || this.#clock.now() < this.#snapshotNotBefore) return undefined;
-    assert(this.#entry === undefined, "a snapshot is taken between entries");
+    assert(this.#entry === undefined, "a snapshot must be taken between entries");
     try {
       const source = this.#machine.snapshot();
       return {
@@ -216,13 +216,16 @@ export class UserState implements ReplicatedState {
   /** Logs the failure. The node keeps running and retains its log until a snapshot succeeds. */
   #onSnapshotFailed(error: unknown): void {
     this.#snapshotNotBefore = this.#clock.now() + SNAPSHOT_RETRY_MS;
-    this.#host.log("error", "the state machine gave no snapshot", { machine: this.#machine.name, reason: describeThrown(error) });
+    this.#host.log("error", "failed to snapshot the state machine", {
+      machine: this.#machine.name,
+      reason: describeThrown(error),
+    });
   }
 
   #withinTime<T>(slice: Promise<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       const timer = this.#clock.setTimer(SNAPSHOT_PART_TIMEOUT_MS, () =>
-        reject(new Error(`it returned no part of its snapshot within ${SNAPSHOT_PART_TIMEOUT_MS} ms`)),
+        reject(new Error(`no snapshot chunk was returned within ${SNAPSHOT_PART_TIMEOUT_MS} ms`)),
       );
       slice.then(resolve, reject).finally(() => timer.cancel());
     });
@@ -240,7 +243,7 @@ export class UserState implements ReplicatedState {
     this.#appliedIndex = meta.lastIncludedIndex;
     this.#clockMs = meta.clockMs;
     const store = this.#openStore();
-    assert(store?.header?.meta.lastIncludedIndex === meta.lastIncludedIndex, "an installed snapshot is what the log names");
+    assert(store?.header?.meta.lastIncludedIndex === meta.lastIncludedIndex, "the log must reference the installed snapshot");
     this.#restoring = this.#machine.restore(store).then(
       () => {
         this.#restoring = undefined;
@@ -324,7 +327,7 @@ export class UserState implements ReplicatedState {
         next = Math.min(next, deadline);
         return true;
       }
-      const error = new EngineError("TIMEOUT", `the state machine did not answer the query within ${timeoutMs} ms`, {
+      const error = new EngineError("TIMEOUT", `state machine query timed out after ${timeoutMs} ms`, {
         timeoutMs,
         waitedFor: "queue",
       });

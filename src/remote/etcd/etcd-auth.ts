@@ -89,7 +89,7 @@ async function send(etcd: EtcdCalls, change: AccountChange): Promise<unknown> {
       return etcd.ask("Auth", "RoleRevokePermission", { role, key: bytesOfMapKey(key), range_end: bytesOfMapKey(end) });
     }
     default:
-      throw etcdLacks(`auth.${change.kind}`, "only members of d-engine know this change");
+      throw etcdLacks(`auth.${change.kind}`, "only d-engine supports this change");
   }
 }
 
@@ -99,7 +99,7 @@ async function complete(etcd: EtcdCalls, steps: readonly AccountChange[], undo: 
     for (const step of steps) await send(etcd, step);
   } catch (error) {
     await send(etcd, undo).catch(() => {
-      const reason = `only a part of it was added: ${messageOf(error)}`;
+      const reason = `the change was only partially applied: ${messageOf(error)}`;
       throw new EngineError("REFUSED", reason, { reason }, { cause: error, mayHaveApplied: true });
     });
     throw error;
@@ -116,7 +116,8 @@ export async function readEtcdAccounts(etcd: EtcdCalls, { call, list }: Call<"ac
     const { enabled: isEnabled, authRevision: revision } = await etcd.ask("Auth", "AuthStatus", {});
     return { kind: "accounts", call, isEnabled, revision, texts: [] };
   } catch (error) {
-    if (RpcError.is(error) && error.code === GrpcStatus.UNIMPLEMENTED) throw etcdLacks("auth.status", "it came with 3.5");
+    if (RpcError.is(error) && error.code === GrpcStatus.UNIMPLEMENTED)
+      throw etcdLacks("auth.status", "it requires etcd 3.5 or later");
     throw explained(error);
   }
 }

@@ -39,12 +39,7 @@ export async function etcdFailure(cause: unknown, etcd: EtcdCalls, call: FailedE
   const options = { mayHaveApplied: access !== "read" && mayHaveRun };
   // etcd also sees the call's deadline, and reports its expiry in several ways.
   if (code === GrpcStatus.DEADLINE_EXCEEDED || etcd.leftMs <= 1 || /timed out|deadline exceeded/.test(message))
-    return new EngineError(
-      "TIMEOUT",
-      `etcd has not answered within ${timeoutMs} ms`,
-      { timeoutMs, waitedFor: "quorum" },
-      options,
-    );
+    return new EngineError("TIMEOUT", `etcd did not respond within ${timeoutMs} ms`, { timeoutMs, waitedFor: "quorum" }, options);
   if (code === GrpcStatus.RESOURCE_EXHAUSTED)
     return new EngineError(
       "OVERLOADED",

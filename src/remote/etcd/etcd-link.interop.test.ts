@@ -135,7 +135,11 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       await client.put("k", "1");
       await client.maintenance.compact((await client.put("k", "2")).revision);
       const eager = client.watch("k", { fromRevision: 1, progressMs: 1 });
-      await assert.rejects(eager[Symbol.asyncIterator]().next(), { code: "COMPACTED" }, "no progress comes before the gap");
+      await assert.rejects(
+        eager[Symbol.asyncIterator]().next(),
+        { code: "COMPACTED" },
+        "no progress notification may precede the gap",
+      );
       const [strict, lenient] = [client.watch("k"), batchesOf(client.watch("k", { fromRevision: 1, onGap: "reset" }))];
       const first = await lenient();
       assert.deepEqual(first.kind === "reset" && [first.reason, first.kvs[0]?.text()], ["compacted", "2"]);
@@ -171,7 +175,7 @@ describe("connect() to a real etcd", { concurrency: 4, skip: skipWithout() }, ()
       const clients = [byPassword, byFunction];
       const locks = await Promise.all(clients.map((client, at) => client.lock(`app/lock${at}`, { ttlMs: 3_000 })));
       await sleep(4_100);
-      assert.ok(asked >= 3, "no call was refused, and yet the function was asked");
+      assert.ok(asked >= 3, "the token must be refreshed before any call is rejected");
       await assert.rejects(byText.put("app/k", ""), { code: "UNAUTHENTICATED", mayHaveApplied: false });
       for (const [at, client] of clients.entries()) {
         const next = batchesOf(client.watch("app/k"));

@@ -77,7 +77,7 @@ class EtcdLink implements MemberLink {
     this.#members = members;
     this.status = status;
     this.progressRefusal = progressRefusalOf(version);
-    connection.channel.onLost = () => this.#output.end(noEndpoint("the connection is lost"));
+    connection.channel.onLost = () => this.#output.end(noEndpoint("connection lost"));
     connection.channel.onDraining = () => this.#drain();
   }
 
@@ -91,7 +91,7 @@ class EtcdLink implements MemberLink {
     if (this.#changes.size === 0) this.#retire();
   }
 
-  readonly #retire = (): void => this.#output.end(noEndpoint("the server or a proxy has closed the connection (GOAWAY)"));
+  readonly #retire = (): void => this.#output.end(noEndpoint("the server or a proxy closed the connection (GOAWAY)"));
 
   get revision(): number {
     return this.#connection.revision;
@@ -129,7 +129,7 @@ class EtcdLink implements MemberLink {
     this.#output.end();
   }
 
-  readonly #lose = (error: unknown): void => this.#output.end(noEndpoint(`the connection is lost: ${messageOf(error)}`, error));
+  readonly #lose = (error: unknown): void => this.#output.end(noEndpoint(`connection lost: ${messageOf(error)}`, error));
 
   #release(): void {
     this.#drainTimer?.cancel();
@@ -234,7 +234,7 @@ class EtcdLink implements MemberLink {
         await this.#readStatus(etcd);
         return { kind: "members", call: call.call, members: this.status.members };
       case "moveLeader":
-        if (call.to === undefined) throw etcdLacks("cluster.moveLeader without a member", "name the next leader");
+        if (call.to === undefined) throw etcdLacks("cluster.moveLeader without a member", "specify the next leader");
         await etcd.ask("Maintenance", "MoveLeader", { targetID: call.to });
         this.ping();
         return { kind: "moved", call: call.call };
@@ -245,7 +245,7 @@ class EtcdLink implements MemberLink {
       default:
         throw etcdLacks(
           `maintenance.${call.kind === "inspect" ? "status" : call.kind}`,
-          "what etcdctl gives has another form and meaning",
+          "use etcdctl, whose results differ in form and meaning",
         );
     }
   }
@@ -271,5 +271,8 @@ function describe(call: AnsweredCall): FailedEtcdCall {
 function progressRefusalOf(version: string | undefined): EngineError | undefined {
   const [major = 3, minor = 6, patch = 0] = version?.split(".").map((part) => Number.parseInt(part, 10)) ?? [];
   if (major > 3 || minor > 5 || (minor === 5 && patch >= 13) || (minor === 4 && patch >= 31)) return undefined;
-  return etcdLacks("watch.requestProgress", `the answer of version ${version} cannot be trusted; update it to 3.4.31 or 3.5.13`);
+  return etcdLacks(
+    "watch.requestProgress",
+    `progress notifications are unreliable in version ${version}; upgrade to 3.4.31 or 3.5.13`,
+  );
 }

@@ -25,7 +25,7 @@ const ORDERS = ["none", "ascending", "descending"];
 
 /** `feature` is what the caller requested, and `advice` the alternative. */
 export function etcdLacks(feature: string, advice: string): EngineError {
-  return new EngineError("UNSUPPORTED", `etcd cannot do ${feature}: ${advice}`, { feature, server: "etcd" });
+  return new EngineError("UNSUPPORTED", `etcd does not support ${feature}: ${advice}`, { feature, server: "etcd" });
 }
 
 export function etcdKeys(where: Uint8Array | KeyInterval): { readonly key: Uint8Array; readonly range_end?: Uint8Array } {
@@ -66,7 +66,7 @@ export function etcdPut({
   ignoreValue,
   ignoreLease,
 }: TxnPut): MessageInit<"etcdserverpb.PutRequest"> {
-  if (ttlMs !== undefined) throw etcdLacks("ttlMs of a key", "make a lease, and put the key with it");
+  if (ttlMs !== undefined) throw etcdLacks("ttlMs on a key", "grant a lease and attach the key to it");
   return { key, value, lease, prev_kv: prevKv, ignore_value: ignoreValue, ignore_lease: ignoreLease };
 }
 

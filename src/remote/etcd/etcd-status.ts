@@ -82,5 +82,9 @@ async function hasLeader(etcd: EtcdCalls): Promise<boolean> {
 export async function changeEtcdMember(etcd: EtcdCalls, change: ClusterChange): Promise<void> {
   if (change.what === "remove") await etcd.ask("Cluster", "MemberRemove", { ID: change.id });
   else if (change.what === "promote") await etcd.ask("Cluster", "MemberPromote", { ID: change.id });
-  else throw etcdLacks(`cluster.${change.what === "update" ? "updateAddress" : change.what}`, "change its members with etcdctl");
+  else
+    throw etcdLacks(
+      `cluster.${change.what === "update" ? "updateAddress" : change.what}`,
+      "use etcdctl to change the membership",
+    );
 }

@@ -161,7 +161,7 @@ export class EtcdWatch {
       else this.#onProgress(revisionOfResponse(response));
       await this.#credited();
     }
-    throw new RpcError(GrpcStatus.UNAVAILABLE, "the server has ended a watch");
+    throw new RpcError(GrpcStatus.UNAVAILABLE, "the server closed the watch stream");
   }
 
   #onEvents({ events, fragment }: Response): void {

@@ -101,12 +101,12 @@ async function deleteKeys(etcd: EtcdCalls, reader: command.CommandReader): Promi
 }
 
 async function grant(etcd: EtcdCalls, { lease, ttlMs }: command.CommandReader): Promise<Headed> {
-  if (ttlMs % 1_000 !== 0) throw etcdLacks("ttlMs of a lease", `it counts whole seconds, not ${ttlMs} ms`);
+  if (ttlMs % 1_000 !== 0) throw etcdLacks("this lease ttlMs", `TTLs must be whole seconds, got ${ttlMs} ms`);
   const response = await etcd.ask("Lease", "LeaseGrant", { ID: lease, TTL: ttlMs / 1_000 });
   if (response.TTL * 1_000 === ttlMs) return response;
   // etcd raises a short TTL to its minimum, so the keys would outlive what the caller asked for.
   await etcd.ask("Lease", "LeaseRevoke", { ID: lease });
-  throw etcdLacks("ttlMs of a lease", `its shortest lease has ${response.TTL * 1_000} ms, not ${ttlMs}`);
+  throw etcdLacks("this lease ttlMs", `the minimum TTL is ${response.TTL * 1_000} ms, got ${ttlMs}`);
 }
 
 /** Each renewal uses a new stream, because a stream keeps the token that it was opened with. */
@@ -121,7 +121,7 @@ async function renew(etcd: EtcdCalls, ids: Uint8Array): Promise<Uint8Array> {
     if (--left === 0) stream.end();
     if (left < 0) break;
   }
-  if (left !== 0) throw new RpcError(GrpcStatus.UNAVAILABLE, "the server has not answered each renewal once");
+  if (left !== 0) throw new RpcError(GrpcStatus.UNAVAILABLE, "server did not send exactly one response per keep-alive");
   results.endRenewal(etcd.connection.revision);
   return results.take();
 }

@@ -147,7 +147,7 @@ export function readClientTls(tls: ConnectTlsOptions): ConnectionOptions {
 function unauthenticated(cause: RpcError): EngineError {
   return new EngineError(
     "UNAUTHENTICATED",
-    `the server refuses the credentials: ${cause.message}`,
+    `server rejected the credentials: ${cause.message}`,
     { reason: cause.message },
     { cause },
   );

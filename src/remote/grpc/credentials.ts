@@ -76,17 +76,17 @@ export class Credentials {
     let nextMs = ASK_MS_MIN;
     try {
       const token = await new Promise((resolve, reject) => {
-        this.#after(connectTimeoutMs, () => reject(new Error(`it has not answered within ${connectTimeoutMs} ms`)));
+        this.#after(connectTimeoutMs, () => reject(new Error(`timed out after ${connectTimeoutMs} ms`)));
         Promise.resolve(give()).then(resolve, reject);
       });
-      if (!isToken(token)) throw new TypeError(`a token must be ${TOKEN_FORM}`);
+      if (!isToken(token)) throw new TypeError(`token must be ${TOKEN_FORM}`);
       this.token = token;
       this.onToken?.(token);
       const expiresAtMs = expiryOf(token);
       nextMs = expiresAtMs === undefined ? ASK_MS : Math.max(ASK_MS_MIN, (expiresAtMs - this.#clock.wallNow()) / 2);
     } catch (cause) {
-      const reason = `the function auth.token has failed: ${messageOf(cause)}`;
-      log({ level: "warn", message: "there is no new token", fields: { reason } });
+      const reason = `auth.token function failed: ${messageOf(cause)}`;
+      log({ level: "warn", message: "failed to refresh auth token", fields: { reason } });
       throw new EngineError("UNAUTHENTICATED", reason, { reason }, { cause });
     } finally {
       // A failure is logged, and the old token stays in use.

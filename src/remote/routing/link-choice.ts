@@ -57,7 +57,7 @@ interface FoundLink {
 export class LinkChoice {
   link: MemberLink | undefined;
   /** Why there is no connection. */
-  problem: EngineError = noEndpoint("no endpoint has answered yet");
+  problem: EngineError = noEndpoint("no endpoint has responded yet");
   readonly #options: LinkChoiceOptions;
   readonly #user: LinkUser;
   /** Address of the current or most recent connection. */
@@ -177,9 +177,10 @@ export class LinkChoice {
   #objection(found: MemberLink, address: string): string | undefined {
     const isServed = this.link?.status.ready === true;
     // A departed member's address may have been reassigned.
-    if (this.#isForeign(found) && (isServed || !this.#options.addresses.isGiven(address))) return "it belongs to another cluster";
-    if (this.link !== undefined && !found.status.ready) return "it has no leader";
-    return isServed && found.status.role !== "leader" ? "it does not lead" : undefined;
+    if (this.#isForeign(found) && (isServed || !this.#options.addresses.isGiven(address)))
+      return "member belongs to a different cluster";
+    if (this.link !== undefined && !found.status.ready) return "member has no leader";
+    return isServed && found.status.role !== "leader" ? "member is not the leader" : undefined;
   }
 
   #onFound(found: FoundLink): void {
@@ -202,10 +203,10 @@ export class LinkChoice {
 
   #use({ link, address, isRestored }: FoundLink): void {
     this.#better = undefined;
-    if (this.#release()) this.#user.onLinkLost(noEndpoint("the client has turned to another member"));
+    if (this.#release()) this.#user.onLinkLost(noEndpoint("client switched to another member"));
     const { memberId: member, clusterId: cluster } = link.status;
     if (isRestored)
-      this.#log("warn", "the cluster was restored or replaced", { cluster, revision: link.revision, seen: this.#revision });
+      this.#log("warn", "cluster was restored or replaced", { cluster, revision: link.revision, seen: this.#revision });
     if (isRestored) this.#revision = 0;
     this.link = link;
     this.#address = address;
@@ -213,7 +214,7 @@ export class LinkChoice {
     this.#linkedAt = this.#options.clock.now();
     this.#unservedSince = Math.min(this.#unservedSince ?? this.#linkedAt, this.#linkedAt - (link.leaderlessMs ?? 0));
     this.#goal = "";
-    const onSilent = (): void => this.#onLost(noEndpoint(`${address} has fallen silent`));
+    const onSilent = (): void => this.#onLost(noEndpoint(`${address} stopped responding`));
     this.#stopWatching = watchSilence(link, this.#options, () => this.#user.isWaiting, onSilent);
     this.#log("info", "connected", { address, member, protocol: link.protocol });
     this.#review();
@@ -230,7 +231,7 @@ export class LinkChoice {
   #onLost(error: EngineError): void {
     this.problem = error;
     this.#release();
-    this.#log("warn", "the connection is lost", { address: this.#address, reason: error.message });
+    this.#log("warn", "connection lost", { address: this.#address, reason: error.message });
     this.#review();
     this.#user.onLinkLost(error);
   }

@@ -54,7 +54,7 @@ export class LinkRace {
       attempt.abort();
       this.#onFailed(address, error);
     };
-    const timer = clock.setTimer(timeoutMs, () => fail(`no answer within ${timeoutMs} ms`));
+    const timer = clock.setTimer(timeoutMs, () => fail(`no response within ${timeoutMs} ms`));
     this.#attempts.set(attempt, timer);
     dial(address, { seenRevision, timeoutMs, signal: attempt.signal }).then((link) => {
       if (this.#finish(attempt)) this.#onLink(link, address);
@@ -83,6 +83,6 @@ export class LinkRace {
     this.#reasons.push(`${address}: ${messageOf(error)}`);
     this.#dialNext();
     if (this.#attempts.size === 0)
-      this.#options.onFailed(this.#refusal ?? noEndpoint(`no endpoint answers (${this.#reasons.join("; ")})`));
+      this.#options.onFailed(this.#refusal ?? noEndpoint(`no endpoint is available (${this.#reasons.join("; ")})`));
   }
 }

@@ -55,7 +55,7 @@ export class RoutedCall implements Timed {
   check(answer: FromNode): void {
     const { kind } = this.call;
     if (answer.kind !== "failed" && answer.kind !== (ANSWER_KINDS[kind] ?? kind))
-      throw new TypeError(`it does not fit a call "${kind}"`);
+      throw new TypeError(`unexpected response kind for a "${kind}" call`);
   }
 
   /** Whether only a member with a leader can serve it. */
@@ -70,7 +70,7 @@ export class RoutedCall implements Timed {
     const wire = toWire(namingLimit(error, this.call.timeoutMs) as EngineError);
     if (wire.mayHaveApplied || !this.isInDoubt || !(this.isChange || this.call.kind === "write"))
       return { kind: "failed", call: this.call.call, error: wire };
-    const message = `${wire.message}; the write had left before, and may have been applied`;
+    const message = `${wire.message}; an earlier attempt was sent, so the write may have been applied`;
     return { kind: "failed", call: this.call.call, error: { ...wire, message, mayHaveApplied: true } };
   }
 }

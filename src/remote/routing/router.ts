@@ -172,12 +172,12 @@ export class Router implements LinkUser {
     const { link, problem, unservedMs } = this.#choice;
     if (unservedMs > routed.call.timeoutMs) {
       if (link === undefined) return problem;
-      const message = `no member that answers has had a leader for ${Math.round(unservedMs)} ms`;
+      const message = `no reachable member has had a leader for ${Math.round(unservedMs)} ms`;
       if (routed.needsLeader) return new EngineError("UNAVAILABLE", message, { reason: "noQuorum" });
     }
     if (!routed.isChange || this.#writeBytes + bytesOf(routed) <= WRITE_BYTES_MAX) return undefined;
     const details = { limit: "pendingBytes", max: WRITE_BYTES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-    return new EngineError("OVERLOADED", `more than ${WRITE_BYTES_MAX} bytes of writes are waiting`, details);
+    return new EngineError("OVERLOADED", `pending writes exceed ${WRITE_BYTES_MAX} bytes`, details);
   }
 
   #queue(routed: RoutedCall): void {
@@ -186,7 +186,7 @@ export class Router implements LinkUser {
 
   /** Sends whatever can be sent now. Changes are sent in submission order. */
   #pump(): void {
-    if (this.#isTokenRefused && this.#sentChanges === 0) this.#choice.drop("the member does not take the token any more");
+    if (this.#isTokenRefused && this.#sentChanges === 0) this.#choice.drop("the member rejected the auth token");
     const { link, isMoving } = this.#choice;
     if (this.#calls.size === 0) return this.#onIdle?.();
     if (link === undefined || link.isDraining === true || this.#isTokenRefused) return;
@@ -231,7 +231,7 @@ export class Router implements LinkUser {
       done: (results) => {
         this.#isOpeningSession = false;
         if (this.#session.onOpened(results)) return;
-        const message = "the cluster has no room for another session: writes are not sent again if a connection is lost";
+        const message = "session limit reached; writes will not be retried after a connection loss";
         this.#options.log({ level: "warn", message, fields: {} });
       },
       failed: ({ code, message, details }) => {
@@ -374,7 +374,7 @@ export class Router implements LinkUser {
       // client.
       this.#session.forget();
       this.#watches.clear();
-      const error = noEndpoint("the cluster was restored while the call was under way");
+      const error = noEndpoint("the cluster was restored while the call was in flight");
       for (const routed of this.#waitingChanges) if (routed.isInDoubt || routed.numbers !== undefined) this.#fail(routed, error);
     }
     for (const watch of this.#watches.values()) watch.open(link, this.revision);
@@ -432,8 +432,8 @@ export class Router implements LinkUser {
     const { link, problem } = this.#choice;
     if (link === undefined && problem.code === "UNAUTHENTICATED") return problem;
     const waitedFor = link?.status.ready === false ? "leader" : link === undefined || isSent ? "connection" : "queue";
-    const reason = link === undefined ? `: ${problem.message}` : waitedFor === "leader" ? ": there is no leader" : "";
-    return new EngineError("TIMEOUT", `the call was not answered within ${timeoutMs} ms${reason}`, { timeoutMs, waitedFor });
+    const reason = link === undefined ? `: ${problem.message}` : waitedFor === "leader" ? ": no leader" : "";
+    return new EngineError("TIMEOUT", `call timed out after ${timeoutMs} ms${reason}`, { timeoutMs, waitedFor });
   }
 }
 

@@ -37,7 +37,7 @@ export async function simulate(seed: number): Promise<number> {
     const { prevKvs } = await clients[0]!.delete("n", { prevKv: true });
     const [wanted, seen] = [answers.map((_, at) => at + 1), await watched];
     assert.equal(prevKvs[0]?.text(), String(answers.length), "each call is applied once");
-    assert.deepEqual(new Set(answers), new Set(wanted), "each call gets its own answer");
+    assert.deepEqual(new Set(answers), new Set(wanted), "each call gets a distinct result");
     assert.deepEqual(seen, [wanted, wanted], "each watch sees each change once");
     return connections;
   } finally {

@@ -59,7 +59,7 @@ export async function checkFailover(context: TestContext, program: string): Prom
     "SIGKILL",
   );
   const compared = client.txn({ compare: [{ key: "k0", exists: true }] }, { timeoutMs: 100 });
-  await assert.rejects(compared, { mayHaveApplied: false }, "without a majority, nobody can say whether a comparison holds");
+  await assert.rejects(compared, { mayHaveApplied: false }, "a comparison cannot be evaluated without a quorum");
   const isRefusedAtOnce = (error: unknown): boolean =>
     EngineError.is(error, "UNAVAILABLE") && error.details.reason === "noQuorum";
   await until(() => client.put("late", "", { timeoutMs: 100 }).then(() => false, isRefusedAtOnce), 30_000);

@@ -29,9 +29,9 @@ export function parseEndpoint(text: string, isTlsGiven: boolean): EndpointAddres
   const port = Number(parts?.[2] ?? (url === null ? 0 : isTls ? 443 : 80));
   if (parts === null || port < 1 || port > 65_535) {
     // Do not echo possible credentials, because errors end up in logs.
-    if (text.includes("@")) throw new TypeError("an endpoint cannot have a user or a password; give them in an option");
+    if (text.includes("@")) throw new TypeError("endpoint must not contain a user name or password; pass credentials as options");
     throw new TypeError(
-      `not an endpoint: ${JSON.stringify(text)}; write "host:port", "https://host:port", "[::1]:port" or "unix:/path"`,
+      `invalid endpoint ${JSON.stringify(text)}; expected "host:port", "https://host:port", "[::1]:port" or "unix:/path"`,
     );
   }
   return { host: parts[1]!.replace(/^\[|\]$/g, ""), port, path: undefined, isTls, authority: parts[0] };

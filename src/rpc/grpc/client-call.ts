@@ -98,7 +98,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (signal !== undefined) {
       this.#onAbort = () =>
         this.#settle(
-          new RpcError(GrpcStatus.CANCELLED, "the call was aborted", {
+          new RpcError(GrpcStatus.CANCELLED, "call aborted", {
             cause: signal.reason,
             mayHaveRun: this.#stream !== undefined,
           }),
@@ -130,7 +130,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
 
   /** Cancels the call, which fails with CANCELLED, and notifies the server. */
   cancel(): void {
-    this.#settle(new RpcError(GrpcStatus.CANCELLED, "the call was cancelled", { mayHaveRun: this.#stream !== undefined }));
+    this.#settle(new RpcError(GrpcStatus.CANCELLED, "call cancelled", { mayHaveRun: this.#stream !== undefined }));
   }
 
   /** Returns the response of a unary method. Rejects with an RpcError. May be called only once. */
@@ -152,7 +152,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
    * is OK, and otherwise throws the RpcError. Leaving the loop early cancels the call.
    */
   [Symbol.asyncIterator](): AsyncIterator<Response, undefined> {
-    if (this.#inbox === undefined) throw new Error("the response of this method is not a stream");
+    if (this.#inbox === undefined) throw new Error("method does not have a streaming response");
     return this.#inbox;
   }
 
@@ -197,21 +197,21 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       // An error status stands even if its trailers are truncated, but an OK with truncated
       // trailers becomes an error.
       if (block.oversized && head.status <= 0) {
-        this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "the response's trailers are larger than the limit"));
+        this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "response trailers exceed the size limit"));
         return;
       }
       this.#onTrailers(block);
       return;
     }
     if (head.httpStatus !== 200) {
-      this.#settle(new RpcError(statusOfHttp(head.httpStatus), `the server answered with HTTP status ${head.httpStatus}`));
+      this.#settle(new RpcError(statusOfHttp(head.httpStatus), `unexpected HTTP status ${head.httpStatus} from server`));
     } else if (!head.isGrpc) {
-      this.#settle(new RpcError(GrpcStatus.UNKNOWN, "the server's answer is not gRPC"));
+      this.#settle(new RpcError(GrpcStatus.UNKNOWN, "response does not have a gRPC content type"));
     } else if (block.oversized) {
-      this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "the response's headers are larger than the limit"));
+      this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "response headers exceed the size limit"));
     } else if (head.encoding !== "identity") {
       this.#settle(
-        new RpcError(GrpcStatus.INTERNAL, `the server sends an encoding that was not offered: ${head.encoding.slice(0, 64)}`),
+        new RpcError(GrpcStatus.INTERNAL, `server used an encoding that was not offered: ${head.encoding.slice(0, 64)}`),
       );
     } else {
       this.#headReceived = true;
@@ -224,13 +224,13 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     const stream = this.#stream;
     if (this.#isSettled) return;
     if (!this.#headReceived) {
-      this.#settle(new RpcError(GrpcStatus.INTERNAL, "data before the response's head"));
+      this.#settle(new RpcError(GrpcStatus.INTERNAL, "received data before response headers"));
       return;
     }
     const problem = this.#reader!.push(source, start, end);
     stream!.consumed(end - start - this.#deferred);
     if (problem !== undefined) this.#settle(problem);
-    else if (last) this.#settle(new RpcError(GrpcStatus.INTERNAL, "the response ended without trailers"));
+    else if (last) this.#settle(new RpcError(GrpcStatus.INTERNAL, "response ended without trailers"));
   }
 
   onMessage(bytes: Uint8Array, frameBytes: number): boolean {
@@ -239,9 +239,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       message = this.method.decodeResponse(bytes);
     } catch (error) {
       this.#settle(
-        RpcError.is(error)
-          ? error
-          : new RpcError(GrpcStatus.INTERNAL, "the response message cannot be decoded", { cause: error }),
+        RpcError.is(error) ? error : new RpcError(GrpcStatus.INTERNAL, "failed to decode response message", { cause: error }),
       );
       return false;
     }
@@ -251,7 +249,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       return this.#hold(bytes.length + WAITING_MESSAGE_BYTES);
     }
     if (this.#hasResponse) {
-      this.#settle(new RpcError(GrpcStatus.INTERNAL, "more than one message in the response"));
+      this.#settle(new RpcError(GrpcStatus.INTERNAL, "received more than one message in a unary response"));
       return false;
     }
     this.#hasResponse = true;
@@ -265,7 +263,7 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
       this.#held += bytes;
       return true;
     }
-    this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many messages wait at the same time"));
+    this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for unread messages exceeded"));
     return false;
   }
 
@@ -293,9 +291,9 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (error !== undefined) {
       this.#settle(error);
     } else if (!(this.#reader?.isBetweenMessages ?? true)) {
-      this.#settle(new RpcError(GrpcStatus.INTERNAL, "the response ended within a message"));
+      this.#settle(new RpcError(GrpcStatus.INTERNAL, "response ended in the middle of a message"));
     } else if (this.#inbox === undefined && !this.#hasResponse) {
-      this.#settle(new RpcError(GrpcStatus.INTERNAL, "the response ended without a message"));
+      this.#settle(new RpcError(GrpcStatus.INTERNAL, "response ended without a message"));
     } else {
       this.#settle(undefined);
     }
@@ -322,7 +320,11 @@ export class ClientCall<Request, Response> implements StreamListener, MessageSin
     if (end) this.#requestEnded = true;
     if (this.#stream === undefined) {
       if (!this.#owner.sendMemory.reserve(bytes.length)) {
-        this.#settle(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many bytes wait for a connection", { mayHaveRun: false }));
+        this.#settle(
+          new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for requests waiting for a connection exceeded", {
+            mayHaveRun: false,
+          }),
+        );
         return;
       }
       this.#earlyHeld += bytes.length;

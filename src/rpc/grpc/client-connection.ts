@@ -64,13 +64,13 @@ export class ClientConnection {
     this.memory = new ByteBudget(settings.connectionMemoryBytesMax, settings.memory);
     this.#socket = openSocket(address, settings);
     const onFailure = (error: Error): void => this.#onEnd(error);
-    const onClose = (): void => this.#onEnd(new Error("the connection was closed"));
+    const onClose = (): void => this.#onEnd(new Error("connection closed"));
     this.#socket.once("error", onFailure);
     this.#socket.once("close", onClose);
     this.#socket.once(address.isTls ? "secureConnect" : "connect", () => {
       if (this.#isEnded) return;
       if (address.isTls && (this.#socket as TLSSocket).alpnProtocol !== "h2") {
-        this.#onEnd(new Error("the server does not speak HTTP/2"));
+        this.#onEnd(new Error("server did not negotiate HTTP/2"));
         return;
       }
       this.#socket.removeListener("error", onFailure);
@@ -78,7 +78,7 @@ export class ClientConnection {
       this.#begin(keepaliveTimeMs);
     });
     this.#timer = setTimeout(
-      () => this.#onEnd(new Error(`no connection within ${settings.connectTimeoutMs} ms`)),
+      () => this.#onEnd(new Error(`connection timed out after ${settings.connectTimeoutMs} ms`)),
       settings.connectTimeoutMs,
     );
     if (!settings.keepsAlive) for (const handle of [this.#socket, this.#timer]) handle.unref();
@@ -141,7 +141,7 @@ export class ClientConnection {
       turn,
       events: {
         onRequest: () => {
-          throw new Error("a server opens no streams");
+          throw new Error("unexpected stream opened by the server");
         },
         onReady: () => this.#onSettings(),
         onGoaway: (code, reason) => this.#events.onGoaway(code, reason),
@@ -176,7 +176,7 @@ export class ClientConnection {
     clearTimeout(this.#timer);
     if (this.#connection !== undefined && !this.#isReady && error !== undefined) {
       const reason =
-        "the server ended the connection before its settings came; does it speak HTTP/2, and TLS if and only if the client does?";
+        "server closed the connection before sending SETTINGS; check that it supports HTTP/2 and that both sides agree on whether to use TLS";
       error = new Error(`${reason} (${error.message})`, { cause: error });
     }
     if (this.#connection === undefined) {
@@ -184,7 +184,7 @@ export class ClientConnection {
       this.#socket.on("error", () => {});
       this.#socket.destroy();
     } else if (!this.#isReady) {
-      this.#connection.destroy(Http2ErrorCode.CANCEL, "us", "never ready");
+      this.#connection.destroy(Http2ErrorCode.CANCEL, "us", "handshake not completed");
     }
     this.#isReady = false;
     this.#events.onEnd(error);

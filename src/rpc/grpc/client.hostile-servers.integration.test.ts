@@ -21,12 +21,12 @@ const EMPTY = new Uint8Array(0);
 const { data, headers, rstStream, ping, goaway, pushPromise } = FrameType;
 
 const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array[]])[] = [
-  ["resets a stream that never was", GrpcStatus.UNAVAILABLE, () => [frame(rstStream, 0, 99, number32(8))]],
+  ["resets an idle stream", GrpcStatus.UNAVAILABLE, () => [frame(rstStream, 0, 99, number32(8))]],
   ["pushes", GrpcStatus.INTERNAL, () => [frame(pushPromise, 4, 1, number32(2))]],
   ["opens a stream", GrpcStatus.INTERNAL, (peer) => [frame(headers, 5, 2, peer.block(":status", "200"))]],
-  ["sends data before a head", GrpcStatus.INTERNAL, () => [frame(data, 0, 1, [0, 0, 0, 0, 0])]],
+  ["sends data before headers", GrpcStatus.INTERNAL, () => [frame(data, 0, 1, [0, 0, 0, 0, 0])]],
   ["sends a malformed block", GrpcStatus.INTERNAL, () => [frame(headers, 4, 1, [0x80])]],
-  ["sends a frame too large", GrpcStatus.INTERNAL, () => [frame(data, 0, 1, new Uint8Array(20_000))]],
+  ["sends an oversized frame", GrpcStatus.INTERNAL, () => [frame(data, 0, 1, new Uint8Array(20_000))]],
   ["sends a response without :status", GrpcStatus.INTERNAL, (peer) => [frame(headers, 4, 1, peer.block("x-a", "b"))]],
   [
     "sends a request as response",
@@ -46,18 +46,18 @@ const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array
     (peer) => [head(peer), frame(data, 0, 1, [0, 0, 0, 0, 0, 0, 0, 0, 0, 0])],
   ],
   [
-    "answers without a status",
+    "responds without a status",
     GrpcStatus.UNKNOWN,
     (peer) => [head(peer), frame(data, 0, 1, [0, 0, 0, 0, 0]), frame(headers, 5, 1, peer.block("x-a", "b"))],
   ],
   [
-    "answers in HTML",
+    "responds with HTML",
     GrpcStatus.UNKNOWN,
     (peer) => [frame(headers, 4, 1, peer.block(":status", "200", "content-type", "text/html"))],
   ],
-  ["answers with 503", GrpcStatus.UNAVAILABLE, (peer) => [frame(headers, 5, 1, peer.block(":status", "503"))]],
+  ["responds with 503", GrpcStatus.UNAVAILABLE, (peer) => [frame(headers, 5, 1, peer.block(":status", "503"))]],
   [
-    "answers with 404 and a body",
+    "responds with 404 and a body",
     GrpcStatus.UNIMPLEMENTED,
     (peer) => [frame(headers, 4, 1, peer.block(":status", "404", "content-type", "text/html")), frame(data, 1, 1, [1])],
   ],
@@ -76,8 +76,12 @@ const HOSTILE: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array
     GrpcStatus.RESOURCE_EXHAUSTED,
     (peer) => [frame(headers, 4, 1, peer.block(":status", "200", "content-type", "application/grpc", "x-a", "~".repeat(16_300)))],
   ],
-  ["goes away with an error", GrpcStatus.UNAVAILABLE, () => [frame(goaway, 0, 0, Buffer.concat([number32(0), number32(2)]))]],
-  ["is calmed", GrpcStatus.RESOURCE_EXHAUSTED, () => [frame(rstStream, 0, 1, number32(Http2ErrorCode.ENHANCE_YOUR_CALM))]],
+  ["sends GOAWAY with an error", GrpcStatus.UNAVAILABLE, () => [frame(goaway, 0, 0, Buffer.concat([number32(0), number32(2)]))]],
+  [
+    "resets the stream with ENHANCE_YOUR_CALM",
+    GrpcStatus.RESOURCE_EXHAUSTED,
+    () => [frame(rstStream, 0, 1, number32(Http2ErrorCode.ENHANCE_YOUR_CALM))],
+  ],
   [
     "floods with pings",
     GrpcStatus.RESOURCE_EXHAUSTED,

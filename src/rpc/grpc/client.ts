@@ -94,7 +94,7 @@ export class RpcClient implements CallOwner {
 
   /** Throws TypeError or RangeError for invalid options. */
   constructor(options: RpcClientOptions) {
-    if (options.endpoints.length === 0) throw new TypeError("a client needs at least one endpoint");
+    if (options.endpoints.length === 0) throw new TypeError("at least one endpoint is required");
     this.messageBytesMax = wholeNumber(
       "messageBytesMax",
       options.messageBytesMax,
@@ -212,7 +212,7 @@ export class RpcClient implements CallOwner {
       return;
     }
     if (this.#waitingCount >= WAITING_CALLS_MAX) {
-      call.fail(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many calls wait for a connection", { mayHaveRun: false }));
+      call.fail(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many calls waiting for a connection", { mayHaveRun: false }));
       return;
     }
     call.isWaiting = true;
@@ -259,9 +259,7 @@ export class RpcClient implements CallOwner {
       try {
         call.sendOnly(request as Request);
       } catch (error) {
-        call.fail(
-          new RpcError(GrpcStatus.INTERNAL, "the request message cannot be encoded", { cause: error, mayHaveRun: false }),
-        );
+        call.fail(new RpcError(GrpcStatus.INTERNAL, "failed to encode request message", { cause: error, mayHaveRun: false }));
         return;
       }
       // The call failed because its request exceeds the budget for queued requests.
@@ -347,7 +345,7 @@ export class RpcClient implements CallOwner {
   /** Fails the queued calls once all endpoints have failed and are in backoff. */
   #onUnreachable(): void {
     const cause = this.#lastError;
-    const message = `no endpoint can be reached: ${cause?.message ?? ""}`;
+    const message = `no endpoint is reachable: ${cause?.message ?? ""}`;
     this.#failWaiting(() => new RpcError(GrpcStatus.UNAVAILABLE, message, { cause, mayHaveRun: false }));
   }
 
@@ -362,7 +360,7 @@ export class RpcClient implements CallOwner {
   }
 
   #onLost(): void {
-    this.#lastError = new Error("the connection ended before it answered a call");
+    this.#lastError = new Error("connection closed before any response was received");
     // Retryable calls from the lost connection come back through dispatch().
     this.#connectForWaiting();
   }

@@ -93,7 +93,7 @@ export class Endpoint {
           this.#attempt = undefined;
           this.isConnecting = false;
           this.#pause();
-          this.#events.onFailed(this, error ?? new Error("the connection was closed"));
+          this.#events.onFailed(this, error ?? new Error("connection closed"));
         }
       },
     });
@@ -106,7 +106,7 @@ export class Endpoint {
     const attempt = this.#attempt;
     this.#attempt = undefined;
     this.isConnecting = false;
-    attempt?.close("another endpoint was faster");
+    attempt?.close("another endpoint connected first");
   }
 
   #leave(connection: ClientConnection, isDraining: boolean): void {

@@ -111,14 +111,13 @@ export class HttpExchange implements StreamListener {
    */
   respond(status: number, headers: Readonly<Record<string, string>>, body?: Uint8Array): void {
     assert(!this.#headSent, "a request gets one response");
-    if (!Number.isInteger(status) || status < 200 || status > 599)
-      throw new RangeError(`not a valid status for a response: ${status}`);
+    if (!Number.isInteger(status) || status < 200 || status > 599) throw new RangeError(`invalid response status: ${status}`);
     const fields = [":status", String(status)];
     for (const [name, value] of Object.entries(headers)) {
       const lower = name.toLowerCase();
       const isForbidden = lower.startsWith(":") || headerNameOf(lower) === HeaderName.connectionSpecific;
       if (isForbidden || !isHeaderNameValid(lower) || !isHeaderValueValid(value))
-        throw new TypeError(`not a header that can be sent: ${lower}`);
+        throw new TypeError(`invalid response header: ${lower}`);
       fields.push(lower, value);
     }
     this.#headSent = true;

@@ -15,7 +15,7 @@ export class LongMessage {
   /** Throws RpcError if the length exceeds gRPC's maximum. */
   constructor(bytes: number, pieces: AsyncIterable<Uint8Array>) {
     if (bytes > GRPC_PREFIX_LENGTH_MAX)
-      throw new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: a message of ${bytes} bytes cannot be sent`);
+      throw new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, `grpc: message of ${bytes} bytes is too large to send`);
     this.bytes = bytes;
     this.pieces = pieces;
   }
@@ -40,5 +40,5 @@ export async function writeLongMessage(stream: Stream, message: LongMessage, wri
     stream.write(piece);
     await writable();
   }
-  if (left !== 0) throw new RpcError(GrpcStatus.UNAVAILABLE, "the data changed while it was sent");
+  if (left !== 0) throw new RpcError(GrpcStatus.UNAVAILABLE, "data changed while the response was being sent");
 }

@@ -131,9 +131,9 @@ export class MessageReader {
   }
 
   #prefixProblem(): RpcError | undefined {
-    if (this.#prefixFlag > 1) return new RpcError(GrpcStatus.INTERNAL, `a message has the unknown flag ${this.#prefixFlag}`);
+    if (this.#prefixFlag > 1) return new RpcError(GrpcStatus.INTERNAL, `invalid message compression flag ${this.#prefixFlag}`);
     if (this.#prefixFlag === 1 && this.#charge === undefined)
-      return new RpcError(GrpcStatus.INTERNAL, "a compressed message without grpc-encoding");
+      return new RpcError(GrpcStatus.INTERNAL, "received a compressed message without grpc-encoding");
     if (this.#prefixLength > this.#messageBytesMax) return tooLarge(this.#prefixLength, this.#messageBytesMax);
     return undefined;
   }
@@ -145,7 +145,7 @@ export class MessageReader {
       const heldBytes = held === undefined ? 0 : held.length;
       const size = Math.min(this.#prefixLength, Math.max(needed, heldBytes * 2, COLLECTED_BYTES_MIN));
       if (!this.#budget.reserve(size - heldBytes)) {
-        return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many incomplete messages at the same time");
+        return new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for incomplete messages exceeded");
       }
       const grown = new Uint8Array(new ArrayBuffer(size));
       if (held !== undefined) grown.set(held.subarray(0, this.#collectedBytes));
@@ -163,7 +163,7 @@ export class MessageReader {
       // Charge a failed decompression as a maximum-size message, because it may have taken as long.
       const inflatedBytes = typeof inflated === "string" ? this.#messageBytesMax : inflated.length;
       if (!this.#charge!.chargeInflation(bytes.length, inflatedBytes)) return STOPPED;
-      if (inflated === "malformed") return new RpcError(GrpcStatus.INTERNAL, "a compressed message is malformed");
+      if (inflated === "malformed") return new RpcError(GrpcStatus.INTERNAL, "failed to decompress message");
       if (inflated === "tooLarge") return tooLarge("more", this.#messageBytesMax);
       bytes = inflated;
     }
@@ -179,7 +179,7 @@ function tooLarge(bytes: number | "more", bytesMax: number): RpcError {
 
 /** Validates an encoder's result before any of it is sent. Throws TypeError if it is not a Uint8Array. */
 export function bytesOf(encoded: unknown): Uint8Array {
-  if (!(encoded instanceof Uint8Array)) throw new TypeError("an encoder must return a Uint8Array");
+  if (!(encoded instanceof Uint8Array)) throw new TypeError("encoder must return a Uint8Array");
   return encoded;
 }
 

@@ -52,7 +52,7 @@ export function errorOfHead(head: ResponseHead): RpcError | undefined {
   if (head.status === GrpcStatus.OK) return undefined;
   if (head.status > 0) return new RpcError(head.status, head.message);
   if (head.httpStatus !== 0 && head.httpStatus !== 200) {
-    return new RpcError(statusOfHttp(head.httpStatus), `the server answered with HTTP status ${head.httpStatus}`);
+    return new RpcError(statusOfHttp(head.httpStatus), `unexpected HTTP status ${head.httpStatus} from server`);
   }
-  return new RpcError(GrpcStatus.UNKNOWN, "the response ended without a grpc-status");
+  return new RpcError(GrpcStatus.UNKNOWN, "response ended without grpc-status");
 }

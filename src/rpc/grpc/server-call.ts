@@ -132,7 +132,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
       if (end) this.#inbox.end(undefined);
       this.#run(this);
     } else if (end) {
-      this.#reject(new RpcError(GrpcStatus.INTERNAL, "the request ended without a message"));
+      this.#reject(new RpcError(GrpcStatus.INTERNAL, "request ended without a message"));
     }
   }
 
@@ -146,7 +146,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
       this.#incompleteSinceMs = nowMs;
       this.#incompleteMessages = this.#reader.messagesDone;
     } else if (nowMs - this.#incompleteSinceMs >= timeoutMs) {
-      this.#reject(new RpcError(GrpcStatus.DEADLINE_EXCEEDED, "the request took too long to arrive"));
+      this.#reject(new RpcError(GrpcStatus.DEADLINE_EXCEEDED, "timed out receiving the request"));
     }
   }
 
@@ -177,7 +177,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
       return this.#registration.method.decodeRequest(bytes);
     } catch (error) {
       this.#reject(
-        RpcError.is(error) ? error : new RpcError(GrpcStatus.INTERNAL, "the request message cannot be decoded", { cause: error }),
+        RpcError.is(error) ? error : new RpcError(GrpcStatus.INTERNAL, "failed to decode request message", { cause: error }),
       );
       return UNDECODABLE;
     }
@@ -204,7 +204,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
       return this.#hold(bytes.length + WAITING_MESSAGE_BYTES);
     }
     if (this.#hasRequest) {
-      this.#reject(new RpcError(GrpcStatus.INTERNAL, "more than one message in the request"));
+      this.#reject(new RpcError(GrpcStatus.INTERNAL, "received more than one message in a unary request"));
       return false;
     }
     this.#hasRequest = true;
@@ -218,7 +218,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
     if (this.#memory.reserve(bytes)) return true;
     // Ending the call releases these bytes too, so reserve them now, briefly exceeding the limit.
     this.#memory.forceReserve(bytes);
-    this.#reject(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "too many messages wait at the same time"));
+    this.#reject(new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for unread messages exceeded"));
     return false;
   }
 
@@ -274,11 +274,11 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #onRequestEnd(): void {
     if (this.#isSettled) return;
     if (!this.#reader.isBetweenMessages) {
-      this.#reject(new RpcError(GrpcStatus.INTERNAL, "the request ended within a message"));
+      this.#reject(new RpcError(GrpcStatus.INTERNAL, "request ended in the middle of a message"));
     } else if (this.#inbox !== undefined) {
       this.#endInbox(undefined);
     } else if (!this.#hasRequest) {
-      this.#reject(new RpcError(GrpcStatus.INTERNAL, "the request ended without a message"));
+      this.#reject(new RpcError(GrpcStatus.INTERNAL, "request ended without a message"));
     } else {
       const request = this.#decode(this.#request!);
       this.#releaseRequest();
@@ -392,7 +392,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
       const failure = statusOfFailure(error);
       const isOutOfMemory = failure.code === GrpcStatus.RESOURCE_EXHAUSTED;
       this.fail(
-        isOutOfMemory ? failure : new RpcError(GrpcStatus.INTERNAL, "the response message cannot be encoded", { cause: error }),
+        isOutOfMemory ? failure : new RpcError(GrpcStatus.INTERNAL, "failed to encode response message", { cause: error }),
       );
       return undefined;
     }
@@ -416,7 +416,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   #breakOff(error: unknown): void {
     this.#session.onHandlerFailure(error, this.#registration.method.path);
     this.#stream.reset(Http2ErrorCode.INTERNAL_ERROR);
-    this.#cancel(new RpcError(GrpcStatus.INTERNAL, "the response could not be written", { cause: error }));
+    this.#cancel(new RpcError(GrpcStatus.INTERNAL, "failed to write response", { cause: error }));
   }
 
   header(name: string): string | undefined {
@@ -525,7 +525,7 @@ export class ServerCall implements StreamListener, MessageSink, Expiring, LaterL
   }
 
   [Symbol.asyncIterator](): AsyncIterator<unknown, undefined> {
-    if (this.#inbox === undefined) throw new Error("the request of this method is not a stream");
+    if (this.#inbox === undefined) throw new Error("method does not have a streaming request");
     return this.#inbox;
   }
 

@@ -34,7 +34,7 @@ const EMPTY = new Uint8Array(0);
 const HANDLERS: Readonly<Record<string, (server: RpcServer) => void>> = {
   "a value": (server) => server.add(Unary, unwritable),
   "a promise": (server) => server.add(Unary, () => Promise.resolve(unwritable())),
-  "a later answer": (server) => server.add(Unary, () => new Soon()),
+  "a deferred response": (server) => server.add(Unary, () => new Soon()),
   "a message sent by a timer": (server) =>
     server.add(Stream, (_request, call) => void setImmediate(() => call.send(unwritable()))),
   "parts sent by a timer": (server) =>

@@ -154,10 +154,8 @@ export class ServerSession implements CallSession {
       this.#connection.refuseStream(stream);
       return IGNORING_LISTENER;
     }
-    if (owner.running >= owner.callsMax)
-      return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "too many calls at the same time");
-    if (block.oversized)
-      return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "the request's headers are larger than the limit");
+    if (owner.running >= owner.callsMax) return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "too many concurrent calls");
+    if (block.oversized) return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "request headers exceed the size limit");
     const registration = owner.registrations.get(head.path);
     if (registration === undefined)
       return this.#refuse(stream, GrpcStatus.UNIMPLEMENTED, `unknown method ${head.path.slice(0, 256)}`);
@@ -172,10 +170,10 @@ export class ServerSession implements CallSession {
     }
     const { timeoutMs } = head;
     if (timeoutMs !== undefined && Number.isNaN(timeoutMs))
-      return this.#refuse(stream, GrpcStatus.INTERNAL, "a malformed grpc-timeout");
+      return this.#refuse(stream, GrpcStatus.INTERNAL, "malformed grpc-timeout");
     const heldBytes = OPEN_CALL_BYTES + block.listBytes;
     if (!memory.reserve(heldBytes))
-      return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "the open calls take too much memory");
+      return this.#refuse(stream, GrpcStatus.RESOURCE_EXHAUSTED, "memory limit for open calls exceeded");
     const call = new ServerCall(stream, this, registration, block, { memory, heldBytes, ticket: limited?.ticket });
     if (timeoutMs !== undefined) {
       call.deadlineAtMs = performance.now() + timeoutMs;

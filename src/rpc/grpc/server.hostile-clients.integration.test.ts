@@ -28,7 +28,7 @@ async function flood(peer: RawPeer, times: number, part: (i: number) => Uint8Arr
 
 const FLOODS: readonly (readonly [string, (peer: RawPeer, i: number) => Uint8Array])[] = [
   ["PINGs", () => frame(ping, 0, 0, new Uint8Array(8))],
-  ["answers to PINGs that were never sent", () => frame(ping, 1, 0, new Uint8Array(8))],
+  ["acknowledgements of PINGs that were never sent", () => frame(ping, 1, 0, new Uint8Array(8))],
   ["SETTINGS", () => frame(settings, 0, 0, settingsPayload(Http2Setting.initialWindowSize, 1000))],
   ["empty SETTINGS", () => frame(settings, 0, 0)],
   ["acknowledgements of SETTINGS", () => frame(settings, 1, 0)],
@@ -49,7 +49,7 @@ const FLOODS: readonly (readonly [string, (peer: RawPeer, i: number) => Uint8Arr
         : frame(data, 0, 1, LARGE),
   ],
   [
-    "RST_STREAM for a stream that is over",
+    "RST_STREAM for a closed stream",
     (peer, i) => (i === 0 ? Buffer.concat([open(peer, "Nothing")]) : frame(rstStream, 0, 1, number32(8))),
   ],
 ];
@@ -199,7 +199,7 @@ const SILENCES: readonly (readonly [
     true,
   ],
   [
-    "answers no ping (keepaliveTimeMs, keepaliveTimeoutMs)",
+    "never acknowledges a ping (keepaliveTimeMs, keepaliveTimeoutMs)",
     "closed",
     { keepaliveTimeMs: 60, keepaliveTimeoutMs: 60 },
     () => [],

@@ -151,8 +151,8 @@ export class RpcServer {
     method: Method<Request, Response, Kind>,
     handler: Handlers<Request, Response>[Kind],
   ): this {
-    if (!/^\/[^/]+\/[^/]+$/.test(method.path)) throw new TypeError(`not a method's path: ${method.path}`);
-    if (this.#registrations.has(method.path)) throw new TypeError(`this method was already added: ${method.path}`);
+    if (!/^\/[^/]+\/[^/]+$/.test(method.path)) throw new TypeError(`invalid method path: ${method.path}`);
+    if (this.#registrations.has(method.path)) throw new TypeError(`method already registered: ${method.path}`);
     this.#registrations.set(method.path, { method, handler: handler as Registration["handler"] });
     return this;
   }
@@ -241,7 +241,7 @@ export class RpcServer {
       clearTimeout(timer);
     }
     for (const socket of this.#lingering) socket.destroy();
-    for (const connection of [...this.#connections.keys()]) connection.close(Http2ErrorCode.NO_ERROR, "the server is closing");
+    for (const connection of [...this.#connections.keys()]) connection.close(Http2ErrorCode.NO_ERROR, "server is shutting down");
     for (const socket of this.#http1Sockets) socket.destroy();
     this.#owner.deadlines.clear();
     clearInterval(this.#sweep);
@@ -348,7 +348,7 @@ export class RpcServer {
       if (excessBytes <= 0) return;
       if (!connection.sender.isCongested) continue;
       excessBytes -= connection.sender.output.unsentBytes;
-      connection.destroy(Http2ErrorCode.ENHANCE_YOUR_CALM, "us", "the peer does not read, and memory is short");
+      connection.destroy(Http2ErrorCode.ENHANCE_YOUR_CALM, "us", "send memory limit exceeded and peer is not reading");
     }
   }
 }
@@ -360,5 +360,5 @@ function isIdle({ streams, sender, socket }: Http2Connection): boolean {
 
 function endIdle(connection: Http2Connection): void {
   if (connection.isClosed) connection.socket.destroy();
-  else connection.close(Http2ErrorCode.NO_ERROR, "the server is closing");
+  else connection.close(Http2ErrorCode.NO_ERROR, "server is shutting down");
 }

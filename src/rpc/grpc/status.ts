@@ -91,8 +91,8 @@ export function statusOfFailure(error: unknown): RpcError {
     error instanceof RangeError &&
     /allocation failed|Invalid (string|array|array buffer|typed array) length/i.test(error.message);
   return isOutOfMemory
-    ? new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "no memory is left for the answer", { cause: error })
-    : new RpcError(GrpcStatus.UNKNOWN, "the handler failed");
+    ? new RpcError(GrpcStatus.RESOURCE_EXHAUSTED, "out of memory while building the response", { cause: error })
+    : new RpcError(GrpcStatus.UNKNOWN, "internal error in handler");
 }
 
 /** Maps a non-200 HTTP status to a gRPC status, for a response without grpc-status. */

@@ -143,7 +143,7 @@ for (const [name, hex, error] of [
   ["index 0", "80", /index 0/],
   ["an index beyond the table", "be", /beyond the table/],
   ["a name index beyond the table", "7e0161", /beyond the table/],
-  ["an integer that is cut off", "ff", /cut off/],
+  ["a truncated integer", "ff", /cut off/],
   ["an integer of too many bytes", "ffffffffffff7f", /too large/],
   ["a string that is longer than the block", "00056162", /cut off/],
   ["a name without a value", "000161", /cut off/],
@@ -151,7 +151,7 @@ for (const [name, hex, error] of [
   ["Huffman padding of zeros", "0081180161", /Huffman/],
   ["Huffman padding of eight bits", "0082 1fff 0161", /Huffman/],
   ["a table size update above the limit", "3fe21f", /above the limit/],
-  ["a table size update behind a field", "8220", /after a field/],
+  ["a table size update after a field", "8220", /after a field/],
 ] as const) {
   test(`the decoder rejects ${name}`, () => {
     const decoder = newDecoder();

@@ -113,8 +113,8 @@ export class HpackDecoder {
         if (capacity < 0) return undefined;
         // Size updates are allowed only at the start of a block, and only up to our limit (RFC
         // 7541, section 4.2).
-        if (fieldSeen) return this.#fail("a table size update after a field");
-        if (capacity > this.#tableBytesMax) return this.#fail("a table size update above the limit");
+        if (fieldSeen) return this.#fail("table size update after a header field");
+        if (capacity > this.#tableBytesMax) return this.#fail("table size update exceeds the limit");
         this.#resize(capacity);
         continue;
       } else {
@@ -168,31 +168,31 @@ export class HpackDecoder {
     if (value < mask) return value;
     for (let shift = 0; shift <= 21; shift += 7) {
       if (this.#position >= end) {
-        this.error = "an integer is cut off";
+        this.error = "truncated integer";
         return -1;
       }
       const byte = source[this.#position++]!;
       value += (byte & 0x7f) << shift;
       if (byte < 0x80) return value;
     }
-    this.error = "an integer is too large";
+    this.error = "integer overflow";
     return -1;
   }
 
   #string(source: Buffer, end: number): string | undefined {
-    if (this.#position >= end) return this.#fail("a string is cut off");
+    if (this.#position >= end) return this.#fail("truncated string");
     const huffman = source[this.#position]! >= 0x80;
     const length = this.#integer(source, end, 7);
     if (length < 0) return undefined;
     const start = this.#position;
     const stop = start + length;
-    if (stop > end) return this.#fail("a string is cut off");
+    if (stop > end) return this.#fail("truncated string");
     this.#position = stop;
     if (!huffman) return source.toString("latin1", start, stop);
     const bytesMax = huffmanDecodedBytesMax(length);
     if (scratch.length < bytesMax) scratch = Buffer.allocUnsafeSlow(bytesMax);
     const written = huffmanDecode(source, start, stop, scratch);
-    if (written < 0) return this.#fail("a Huffman string is malformed");
+    if (written < 0) return this.#fail("invalid Huffman-encoded string");
     return scratch.toString("latin1", 0, written);
   }
 
@@ -242,7 +242,7 @@ export class HpackDecoder {
       return STATIC_TABLE[index];
     }
     const age = index - STATIC_TABLE_LENGTH - 1;
-    if (age >= this.#count) return this.#fail("an index beyond the table");
+    if (age >= this.#count) return this.#fail("table index out of range");
     return this.#ring[(this.#newest - age) & (this.#ring.length - 1)];
   }
 

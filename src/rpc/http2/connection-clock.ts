@@ -47,7 +47,7 @@ export class ConnectionClock {
     const connection = this.#connection;
     if (connection.settingsReceived && connection.settingsAcknowledged) return;
     if (nowMs - this.#startedAtMs < connection.limits.handshakeTimeoutMs) return;
-    connection.close(Http2ErrorCode.SETTINGS_TIMEOUT, "no settings, or no acknowledgement of ours");
+    connection.close(Http2ErrorCode.SETTINGS_TIMEOUT, "timed out waiting for SETTINGS or their acknowledgment");
   }
 
   #checkFrame(nowMs: number): void {
@@ -58,7 +58,7 @@ export class ConnectionClock {
     } else if (this.#frameSinceMs === 0) {
       this.#frameSinceMs = nowMs;
     } else if (nowMs - this.#frameSinceMs >= connection.limits.frameTimeoutMs) {
-      connection.close(Http2ErrorCode.ENHANCE_YOUR_CALM, "a frame or header block that does not end");
+      connection.close(Http2ErrorCode.ENHANCE_YOUR_CALM, "timed out receiving a frame or header block");
     }
   }
 
@@ -71,7 +71,7 @@ export class ConnectionClock {
     } else if (this.#writeSinceMs === 0) {
       this.#writeSinceMs = nowMs;
     } else if (nowMs - this.#writeSinceMs >= connection.limits.writeTimeoutMs) {
-      connection.destroy(Http2ErrorCode.ENHANCE_YOUR_CALM, "us", "the peer does not read");
+      connection.destroy(Http2ErrorCode.ENHANCE_YOUR_CALM, "us", "write timed out: peer is not reading");
     }
   }
 
@@ -83,7 +83,7 @@ export class ConnectionClock {
       if (stream.stalledAtMs === 0) {
         stream.stalledAtMs = nowMs;
       } else if (nowMs - stream.stalledAtMs >= connection.limits.windowTimeoutMs) {
-        connection.failStream(stream, Http2ErrorCode.CANCEL, "the peer grants no window");
+        connection.failStream(stream, Http2ErrorCode.CANCEL, "timed out waiting for flow-control window");
       }
     }
   }
@@ -98,7 +98,7 @@ export class ConnectionClock {
     }
     if (this.#pingSentAtMs > 0) {
       if (nowMs - this.#pingSentAtMs >= connection.limits.keepaliveTimeoutMs) {
-        connection.destroy(Http2ErrorCode.CONNECT_ERROR, "network", "the peer answers no ping");
+        connection.destroy(Http2ErrorCode.CONNECT_ERROR, "network", "keepalive ping timed out");
       }
       return;
     }

@@ -110,8 +110,7 @@ export class Http2Connection implements StreamConnection {
     this.sender = new Sender(socket, this.#turn, limits, this.controlBudget, {
       onDirty: () => this.#onDirty(),
       onLocalEnd: (stream) => this.onLocalEnd(stream),
-      onQueueFull: (stream) =>
-        this.failStream(stream, Http2ErrorCode.ENHANCE_YOUR_CALM, "more data waits to be sent than the limit"),
+      onQueueFull: (stream) => this.failStream(stream, Http2ErrorCode.ENHANCE_YOUR_CALM, "send queue limit exceeded"),
     });
     this.receiveWindow = new ReceiveWindow(limits);
     this.#reader = new Http2FrameReader(options.createFrameSink(this));
@@ -177,7 +176,7 @@ export class Http2Connection implements StreamConnection {
       // Stream IDs are exhausted (RFC 9113, section 5.1.1), so this is the last stream. No GOAWAY
       // is sent, because it would end this stream too.
       this.isDraining = true;
-      this.#events.onGoaway(Http2ErrorCode.NO_ERROR, "the connection has no stream ids left");
+      this.#events.onGoaway(Http2ErrorCode.NO_ERROR, "stream IDs exhausted");
     }
     return stream;
   }
@@ -263,7 +262,7 @@ export class Http2Connection implements StreamConnection {
    * connection if there are too many.
    */
   chargeReset(): void {
-    if (!this.resetBudget.spend()) this.close(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many streams reset");
+    if (!this.resetBudget.spend()) this.close(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets");
   }
 
   /** Resets a stream because of a stream error, and notifies its listener. */
@@ -284,8 +283,7 @@ export class Http2Connection implements StreamConnection {
       bytes >= INFLATION_BYTES_PER_CHARGE;
       bytes -= INFLATION_BYTES_PER_CHARGE
     ) {
-      if (!this.controlBudget.spend())
-        return this.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "compressed messages that expand too much");
+      if (!this.controlBudget.spend()) return this.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "excessive compression ratio");
     }
     return true;
   }
@@ -384,7 +382,7 @@ export class Http2Connection implements StreamConnection {
   onGoaway(lastStreamId: number, code: number, reason: string): void {
     this.isDraining = true;
     if (code !== Http2ErrorCode.NO_ERROR)
-      this.#farewell = `the peer said ${errorCodeName(code)}${reason === "" ? "" : ` ${JSON.stringify(reason)}`}`;
+      this.#farewell = `received GOAWAY ${errorCodeName(code)}${reason === "" ? "" : ` ${JSON.stringify(reason)}`}`;
     if (!this.isServer) {
       for (const stream of this.streams.values()) {
         if (stream.id > lastStreamId) this.onPeerReset(stream, Http2ErrorCode.REFUSED_STREAM, true, "the server is going away");
@@ -457,7 +455,7 @@ export class Http2Connection implements StreamConnection {
     this.flush();
     if (!this.sender.isFlooded) return;
     if (this.isServer) this.socket.pause();
-    else this.destroy(Http2ErrorCode.ENHANCE_YOUR_CALM, "us", "the server does not read");
+    else this.destroy(Http2ErrorCode.ENHANCE_YOUR_CALM, "us", "server is not reading");
   }
 
   /** Server: sends the second GOAWAY, once the peer has received the first or has had enough time to. */
@@ -495,13 +493,13 @@ export class Http2Connection implements StreamConnection {
       this.#end(
         Http2ErrorCode.NO_ERROR,
         "",
-        new Http2Error(Http2ErrorCode.NO_ERROR, "network", this.#farewell || "the peer closed the connection"),
+        new Http2Error(Http2ErrorCode.NO_ERROR, "network", this.#farewell || "connection closed by peer"),
       );
   }
 
   #lose(cause: Error | undefined): void {
     if (this.isClosed) return;
-    const reason = this.#farewell || (cause === undefined ? "the connection was closed" : cause.message);
+    const reason = this.#farewell || (cause === undefined ? "connection closed" : cause.message);
     this.#finish(
       new Http2Error(Http2ErrorCode.CONNECT_ERROR, "network", reason, cause === undefined ? undefined : { cause }),
       "network",
@@ -529,7 +527,7 @@ export class Http2Connection implements StreamConnection {
     this.isDraining = true;
     this.#reader.stop();
     const code = error?.code ?? Http2ErrorCode.NO_ERROR;
-    let reason = "the connection was closed";
+    let reason = "connection closed";
     if (error !== undefined) reason = error.by === "us" ? error.message : error.by === "peer" ? this.#farewell : error.reason;
     const streams = this.streams.values();
     this.streams.clear();

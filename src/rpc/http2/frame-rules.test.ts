@@ -39,7 +39,7 @@ const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => 
     (peer) => [frame(headers, END_HEADERS | END_STREAM, 2, peer.request("/a/b"))],
   ],
   [
-    "a stream id lower than one before (5.1.1)",
+    "a stream id lower than an earlier one (5.1.1)",
     Http2ErrorCode.PROTOCOL_ERROR,
     (peer) => [
       frame(headers, END_HEADERS, 5, peer.request("/test.Raw/Count")),
@@ -104,7 +104,7 @@ const CONNECTION_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => 
   ["WINDOW_UPDATE of a wrong length (6.9)", Http2ErrorCode.FRAME_SIZE_ERROR, () => [frame(windowUpdate, 0, 0, [1])]],
   ["WINDOW_UPDATE on an idle stream (5.1)", Http2ErrorCode.PROTOCOL_ERROR, () => [frame(windowUpdate, 0, 7, number32(1))]],
   [
-    "a window of the connection beyond 2^31 - 1 (6.9.1)",
+    "a connection window beyond 2^31 - 1 (6.9.1)",
     Http2ErrorCode.FLOW_CONTROL_ERROR,
     () => [frame(windowUpdate, 0, 0, number32(0x7fff_ffff))],
   ],
@@ -147,9 +147,9 @@ for (const [name, code, parts] of CONNECTION_ERRORS) {
 
 /** Peer frames that reset stream 1 and leave the connection open. */
 const STREAM_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => Uint8Array[]])[] = [
-  ["DATA behind the end (5.1)", Http2ErrorCode.STREAM_CLOSED, (peer) => [...hang(peer), frame(data, 0, 1, [1])]],
+  ["DATA after END_STREAM (5.1)", Http2ErrorCode.STREAM_CLOSED, (peer) => [...hang(peer), frame(data, 0, 1, [1])]],
   [
-    "HEADERS behind the end (5.1)",
+    "HEADERS after END_STREAM (5.1)",
     Http2ErrorCode.STREAM_CLOSED,
     (peer) => [...hang(peer), frame(headers, 5, 1, peer.block("x-a", "b"))],
   ],
@@ -171,12 +171,12 @@ const STREAM_ERRORS: readonly (readonly [string, number, (peer: RawPeer) => Uint
   ],
   ["PRIORITY of a wrong length (6.3)", Http2ErrorCode.FRAME_SIZE_ERROR, (peer) => [open(peer), frame(priority, 0, 1, [1])]],
   ["an upper-case name (8.2.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "X-a", "b")]],
-  ["a blank at the end of a value (8.2.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "x-a", "b ")]],
+  ["trailing whitespace in a value (8.2.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "x-a", "b ")]],
   ["a line break in a value (8.2.1)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "x-a", "b\r\nc")]],
   ["a connection-specific header (8.2.2)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "connection", "close")]],
   ["te other than trailers (8.2.2)", Http2ErrorCode.PROTOCOL_ERROR, (peer) => [opening(peer, "te", "gzip")]],
   [
-    "a pseudo-header behind others (8.3)",
+    "a pseudo-header after a regular header (8.3)",
     Http2ErrorCode.PROTOCOL_ERROR,
     (peer) => [head(peer, ":method", "POST", ":scheme", "http", "x-a", "b", ":path", "/a/b")],
   ],

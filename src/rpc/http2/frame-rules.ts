@@ -41,11 +41,11 @@ export class FrameRules implements FrameSink {
   onFrame(type: number, flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
     if (!connection.settingsReceived && type !== FrameType.settings) {
-      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "the first frame is not SETTINGS");
+      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "first frame is not SETTINGS");
     }
     if (this.#blockStreamId === 0) connection.framesDone++;
     else if (type !== FrameType.continuation || streamId !== this.#blockStreamId) {
-      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "a header block is interrupted");
+      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "header block interrupted by another frame");
     }
     switch (type) {
       case FrameType.data:
@@ -74,20 +74,20 @@ export class FrameRules implements FrameSink {
   }
 
   onFrameTooLarge(length: number): void {
-    this.#connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, `a frame of ${length} bytes is above the limit`);
+    this.#connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, `frame of ${length} bytes exceeds the maximum frame size`);
   }
 
   /** Takes one token from the overhead frame budget, and closes the connection if it is exhausted. */
   #pay(): boolean {
     return (
       this.#connection.controlBudget.spend() ||
-      this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many frames that do no work")
+      this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many overhead frames")
     );
   }
 
   #payReset(): boolean {
     return (
-      this.#connection.resetBudget.spend() || this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many streams reset")
+      this.#connection.resetBudget.spend() || this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "too many stream resets")
     );
   }
 
@@ -109,10 +109,10 @@ export class FrameRules implements FrameSink {
     const length = end - start;
     const stream = connection.streams.get(streamId);
     if (!connection.receiveWindow.take(length))
-      return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "more data than the connection's window");
+      return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "connection flow-control window exceeded");
     if ((flags & FLAG_PADDED) !== 0) {
       const padding = length === 0 ? 1 : source[start]! + 1;
-      if (padding > length) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "padding longer than the frame");
+      if (padding > length) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "padding exceeds frame length");
       end -= padding - 1;
       start++;
     }
@@ -124,12 +124,12 @@ export class FrameRules implements FrameSink {
     stream.receiveWindow -= length;
     if (stream.receiveWindow < 0) {
       connection.onRead(length);
-      return this.#resetForError(stream, Http2ErrorCode.FLOW_CONTROL_ERROR, "more data than the stream's window");
+      return this.#resetForError(stream, Http2ErrorCode.FLOW_CONTROL_ERROR, "stream flow-control window exceeded");
     }
     if (stream.remoteEnded || !stream.headReceived) {
       connection.onRead(length);
       const code = stream.remoteEnded ? Http2ErrorCode.STREAM_CLOSED : Http2ErrorCode.PROTOCOL_ERROR;
-      return this.#resetForError(stream, code, "data before the head or after the end of the message");
+      return this.#resetForError(stream, code, "DATA before HEADERS or after END_STREAM");
     }
     stream.unconsumed += length;
     connection.grant();
@@ -140,7 +140,7 @@ export class FrameRules implements FrameSink {
     if (stream.contentLeft >= 0) {
       stream.contentLeft -= end - start;
       if (stream.contentLeft < 0 || (last && stream.contentLeft > 0)) {
-        return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "more or less data than content-length");
+        return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "body length does not match content-length");
       }
     }
     if (last) stream.remoteEnded = true;
@@ -164,14 +164,14 @@ export class FrameRules implements FrameSink {
   #onClosedStream(streamId: number, bytes: number): boolean {
     const connection = this.#connection;
     if (streamId === 0 || this.#isIdle(streamId))
-      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "a frame for an idle stream");
+      return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "frame on an idle stream");
     // A client may reset streams at any time, so it discards frames that were in flight.
     if (!connection.isServer) return this.#payLate(bytes);
     switch (connection.closedStreams.lookUp(streamId)) {
       case "ended":
-        return connection.fail(Http2ErrorCode.STREAM_CLOSED, "a frame for a closed stream");
+        return connection.fail(Http2ErrorCode.STREAM_CLOSED, "frame on a closed stream");
       case "skipped":
-        return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "a frame for a stream that was never opened");
+        return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "frame on a stream that was never opened");
       case "forgotten":
         connection.sender.rstStream(streamId, Http2ErrorCode.STREAM_CLOSED);
         return this.#pay();
@@ -188,7 +188,7 @@ export class FrameRules implements FrameSink {
       const fixed = ((flags & FLAG_PADDED) !== 0 ? 1 : 0) + ((flags & FLAG_PRIORITY) !== 0 ? 5 : 0);
       const padding = (flags & FLAG_PADDED) !== 0 && length > 0 ? source[start]! : 0;
       if (fixed > length) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "HEADERS too short for its flags");
-      if (fixed + padding > length) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "padding longer than the frame");
+      if (fixed + padding > length) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "padding exceeds frame length");
       start += fixed;
       end -= padding;
     }
@@ -218,7 +218,7 @@ export class FrameRules implements FrameSink {
     this.#fragments.push(end > start ? Buffer.from(source.subarray(start, end)) : EMPTY);
     this.#fragmentBytes += end - start;
     if (this.#fragmentBytes > limits.headerBlockBytesMax || this.#fragments.length > limits.continuationFramesMax + 1) {
-      return this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "a header block too long");
+      return this.#connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "header block too large");
     }
     return true;
   }
@@ -226,7 +226,7 @@ export class FrameRules implements FrameSink {
   #onBlock(streamId: number, flags: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
     if (end - start > connection.limits.headerBlockBytesMax)
-      return connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "a header block too long");
+      return connection.fail(Http2ErrorCode.ENHANCE_YOUR_CALM, "header block too large");
     // Decode every block, even for a closed stream, to keep both sides' HPACK tables in sync.
     const block = connection.decoder.decode(source, start, end);
     if (block === undefined) return connection.fail(Http2ErrorCode.COMPRESSION_ERROR, connection.decoder.error);
@@ -237,21 +237,20 @@ export class FrameRules implements FrameSink {
         return this.#onRequest(streamId, block, last);
       return this.#onClosedStream(streamId, 0);
     }
-    if (stream.remoteEnded)
-      return this.#resetForError(stream, Http2ErrorCode.STREAM_CLOSED, "headers behind the end of the stream");
+    if (stream.remoteEnded) return this.#resetForError(stream, Http2ErrorCode.STREAM_CLOSED, "HEADERS after END_STREAM");
     const head = messageHeadOf(block);
     if (stream.headReceived) {
-      const problem = !last ? "trailers that do not end the stream" : trailersProblem(head);
+      const problem = !last ? "trailers without END_STREAM" : trailersProblem(head);
       if (problem !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, problem);
       if (stream.contentLeft > 0)
-        return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "less data than content-length");
+        return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "body is shorter than content-length");
     } else {
       const problem = responseProblem(head);
       if (problem !== "") return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, problem);
       // An informational (1xx) response is not the final response.
       if (head.status < 200)
         return last
-          ? this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "the stream ends before a response")
+          ? this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "stream ended before the final response")
           : this.#pay();
       stream.headReceived = true;
       connection.hasAnswered = true;
@@ -287,13 +286,13 @@ export class FrameRules implements FrameSink {
 
   #onRstStream(streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (end - start !== 4) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "RST_STREAM of a wrong length");
+    if (end - start !== 4) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid RST_STREAM length");
     if (streamId === 0 || this.#isIdle(streamId))
       return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "RST_STREAM for an idle stream");
     const stream = connection.streams.get(streamId);
     if (stream === undefined) return this.#pay();
     const code = source.readUInt32BE(start);
-    connection.onPeerReset(stream, code, code === Http2ErrorCode.REFUSED_STREAM, "the peer reset the stream");
+    connection.onPeerReset(stream, code, code === Http2ErrorCode.REFUSED_STREAM, "stream reset by peer");
     // A server may refuse streams or end them early, but a client that resets streams causes wasted
     // work and is charged.
     return connection.isServer ? this.#payReset() : !connection.isClosed;
@@ -301,23 +300,23 @@ export class FrameRules implements FrameSink {
 
   #onWindowUpdate(streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
-    if (end - start !== 4) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "WINDOW_UPDATE of a wrong length");
+    if (end - start !== 4) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid WINDOW_UPDATE length");
     if (!this.#pay()) return false;
     const increment = source.readUInt32BE(start) & 0x7fff_ffff;
     if (streamId === 0) {
-      if (increment === 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0");
+      if (increment === 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE with zero increment");
       return (
         connection.sender.grantConnection(increment) ||
-        connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "the connection's window overflows")
+        connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "connection flow-control window overflow")
       );
     }
     const stream = connection.streams.get(streamId);
     if (stream === undefined) {
       return this.#isIdle(streamId) ? connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE for an idle stream") : true;
     }
-    if (increment === 0) return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0");
+    if (increment === 0) return this.#resetForError(stream, Http2ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE with zero increment");
     if (!connection.sender.grantStream(stream, increment)) {
-      return this.#resetForError(stream, Http2ErrorCode.FLOW_CONTROL_ERROR, "the stream's window overflows");
+      return this.#resetForError(stream, Http2ErrorCode.FLOW_CONTROL_ERROR, "stream flow-control window overflow");
     }
     return true;
   }
@@ -327,13 +326,13 @@ export class FrameRules implements FrameSink {
     const length = end - start;
     if (streamId !== 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "SETTINGS on a stream");
     if ((flags & FLAG_ACK) !== 0) {
-      if (length !== 0) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "an acknowledgement with settings");
-      if (!connection.settingsReceived) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "the first frame is not SETTINGS");
+      if (length !== 0) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "SETTINGS acknowledgment with a payload");
+      if (!connection.settingsReceived) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "first frame is not SETTINGS");
       if (!this.#pay()) return false;
       connection.settingsAcknowledged = true;
       return true;
     }
-    if (length % 6 !== 0) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "SETTINGS of a wrong length");
+    if (length % 6 !== 0) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid SETTINGS length");
     if (!this.#pay()) return false;
     // Only the last value counts (RFC 9113, section 6.5.3), so a frame with many changes costs only
     // one pass over the streams.
@@ -347,24 +346,24 @@ export class FrameRules implements FrameSink {
           break;
         case Http2Setting.enablePush:
           if (value > 1 || (value === 1 && !connection.isServer))
-            return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "an invalid ENABLE_PUSH");
+            return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "invalid ENABLE_PUSH");
           break;
         case Http2Setting.maxConcurrentStreams:
           connection.peerStreamsMax = value;
           break;
         case Http2Setting.initialWindowSize:
           if (value > WINDOW_BYTES_MAX)
-            return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "an INITIAL_WINDOW_SIZE too large");
+            return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE too large");
           initialWindow = value;
           break;
         case Http2Setting.maxFrameSize:
           if (value < FRAME_BYTES_DEFAULT || value > FRAME_BYTES_MAX)
-            return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "an invalid MAX_FRAME_SIZE");
+            return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "invalid MAX_FRAME_SIZE");
           break;
       }
     }
     if (initialWindow >= 0 && !connection.sender.changeInitialWindow(connection.streams.values(), initialWindow)) {
-      return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "a stream's window overflows");
+      return connection.fail(Http2ErrorCode.FLOW_CONTROL_ERROR, "stream flow-control window overflow");
     }
     connection.sender.settingsAck();
     connection.onSettings();
@@ -374,7 +373,7 @@ export class FrameRules implements FrameSink {
   #onPing(flags: number, streamId: number, source: Buffer, start: number, end: number): boolean {
     const connection = this.#connection;
     if (streamId !== 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "PING on a stream");
-    if (end - start !== 8) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "PING of a wrong length");
+    if (end - start !== 8) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid PING length");
     if (!this.#pay()) return false;
     if ((flags & FLAG_ACK) !== 0) connection.onPingAnswer();
     else connection.sender.ping(true, source, start);
@@ -398,8 +397,8 @@ export class FrameRules implements FrameSink {
     if (streamId === 0) return connection.fail(Http2ErrorCode.PROTOCOL_ERROR, "PRIORITY on stream 0");
     if (length !== 5) {
       const stream = connection.streams.get(streamId);
-      if (stream === undefined) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "PRIORITY of a wrong length");
-      return this.#resetForError(stream, Http2ErrorCode.FRAME_SIZE_ERROR, "PRIORITY of a wrong length");
+      if (stream === undefined) return connection.fail(Http2ErrorCode.FRAME_SIZE_ERROR, "invalid PRIORITY length");
+      return this.#resetForError(stream, Http2ErrorCode.FRAME_SIZE_ERROR, "invalid PRIORITY length");
     }
     return this.#pay();
   }

@@ -43,11 +43,11 @@ function interpret(block: HeaderBlock, head: MessageHead): void {
   for (const field of block.fields) {
     const { kind, value } = field;
     if (!field.valid) {
-      head.problem = "a header name or value has forbidden characters";
+      head.problem = "invalid character in header name or value";
       return;
     }
     if (kind >= HeaderName.method && kind <= HeaderName.unknownPseudo) {
-      if (regularSeen) head.problem = "a pseudo-header after other headers";
+      if (regularSeen) head.problem = "pseudo-header after regular header";
       head.pseudo = true;
     } else {
       regularSeen = true;
@@ -72,27 +72,27 @@ function interpret(block: HeaderBlock, head: MessageHead): void {
         break;
       case HeaderName.status:
         repeated = head.status !== 0;
-        if (!/^[1-5][0-9][0-9]$/.test(value)) head.problem = "a malformed :status";
+        if (!/^[1-5][0-9][0-9]$/.test(value)) head.problem = "malformed :status";
         else head.status = Number(value);
         break;
       case HeaderName.unknownPseudo:
-        head.problem = "an unknown pseudo-header";
+        head.problem = "unknown pseudo-header";
         break;
       case HeaderName.connectionSpecific:
-        head.problem = "a connection-specific header";
+        head.problem = "connection-specific header";
         break;
       case HeaderName.te:
-        if (value !== "trailers") head.problem = "te other than trailers";
+        if (value !== "trailers") head.problem = "te header with a value other than trailers";
         break;
       case HeaderName.contentLength:
         if (!/^[0-9]{1,15}$/.test(value) || (head.contentLength >= 0 && head.contentLength !== Number(value))) {
-          head.problem = "a malformed content-length";
+          head.problem = "malformed content-length";
         } else {
           head.contentLength = Number(value);
         }
         break;
     }
-    if (repeated) head.problem = "a repeated pseudo-header";
+    if (repeated) head.problem = "duplicate pseudo-header";
     if (head.problem !== "") return;
   }
 }
@@ -103,9 +103,9 @@ function interpret(block: HeaderBlock, head: MessageHead): void {
  */
 export function requestProblem(head: MessageHead): string {
   if (head.problem !== "") return head.problem;
-  if (head.status !== 0) return "a request with :status";
+  if (head.status !== 0) return ":status in request";
   if (head.method === undefined || head.scheme === undefined || head.path === undefined || head.path === "") {
-    return "a request without :method, :scheme or :path";
+    return "request is missing :method, :scheme or :path";
   }
   return "";
 }
@@ -113,14 +113,14 @@ export function requestProblem(head: MessageHead): string {
 /** Returns why the headers are invalid for a response, or an empty string. */
 export function responseProblem(head: MessageHead): string {
   if (head.problem !== "") return head.problem;
-  if (head.status === 0) return "a response without :status";
+  if (head.status === 0) return "response is missing :status";
   if (head.method !== undefined || head.scheme !== undefined || head.path !== undefined || head.authority !== undefined) {
-    return "a response with a pseudo-header of requests";
+    return "request pseudo-header in response";
   }
   return "";
 }
 
 /** Returns why the headers are invalid as trailers, or an empty string. */
 export function trailersProblem(head: MessageHead): string {
-  return head.problem !== "" ? head.problem : head.pseudo ? "trailers with a pseudo-header" : "";
+  return head.problem !== "" ? head.problem : head.pseudo ? "pseudo-header in trailers" : "";
 }

@@ -50,7 +50,7 @@ function openBrowser(context: TestContext): (url: string, body: string) => Promi
   };
 }
 
-const skip = isInstalled("chromium") ? false : "there is no Chromium on this machine";
+const skip = isInstalled("chromium") ? false : "Chromium is not installed";
 
 test(
   "a browser authenticates with a cookie that neither scripts nor other origins can use",

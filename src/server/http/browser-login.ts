@@ -30,7 +30,7 @@ export async function logOut(call: HttpCall, context: CallContext, logins: Login
 
 /** Prevents CSRF: a cross-origin page could otherwise log its visitor out, or in as another user. */
 function checkOwnPage(call: HttpCall): void {
-  const reason = "only a page of this server's own origin can log in with a cookie";
+  const reason = "cookie login is allowed only from a same-origin page";
   if (!isFromOwnPage(call)) throw new EngineError("UNAUTHENTICATED", reason, { reason });
 }
 
@@ -43,7 +43,7 @@ function requestOf(body: Uint8Array): { readonly name: string; readonly password
   } catch {
     // The error below describes the expected format.
   }
-  throw invalidArgument("body", `it must be {"name": "...", "password": "..."}, in at most ${BODY_BYTES_MAX} bytes`);
+  throw invalidArgument("body", `must be {"name": "...", "password": "..."} and at most ${BODY_BYTES_MAX} bytes`);
 }
 
 function respond(call: HttpCall, token: string | undefined, body: object): void {

@@ -21,7 +21,7 @@ import { JSON_TYPE, type HttpCall } from "./http-call.ts";
 const DEADLINE = { code: GrpcStatus.DEADLINE_EXCEEDED, message: "context deadline exceeded" };
 const HALF_CLOSED = {
   code: GrpcStatus.CANCELLED,
-  message: "the client has closed its sending side, and this call could wait for ever",
+  message: "client half-closed the connection during a call that may block indefinitely",
 };
 
 /** Length in characters from which a string counts as large. */
@@ -96,7 +96,7 @@ export class GatewayCall implements AsyncIterable<unknown> {
     call.onGone(() => {
       if (this.#isEnded) return;
       this.#finish();
-      this.#cancel(new RpcError(GrpcStatus.CANCELLED, "the client is gone"));
+      this.#cancel(new RpcError(GrpcStatus.CANCELLED, "client disconnected"));
     });
   }
 
@@ -329,7 +329,7 @@ export function isFault(error: unknown): boolean {
 export function asRpcError(error: unknown): RpcError {
   if (RpcError.is(error)) return error;
   if (error instanceof MalformedMessage) return new RpcError(GrpcStatus.INVALID_ARGUMENT, error.message);
-  return new RpcError(GrpcStatus.UNKNOWN, "the handler failed");
+  return new RpcError(GrpcStatus.UNKNOWN, "internal error in handler");
 }
 
 /**

@@ -204,13 +204,13 @@ function objectsIn(text: string): string[] {
       else if (c === '"') isText = false;
     } else if (c === "{") {
       if (depth++ === 0) from = i;
-      if (objects.length === REQUESTS_MAX) throw new MalformedMessage(`a body has at most ${REQUESTS_MAX} requests`);
+      if (objects.length === REQUESTS_MAX) throw new MalformedMessage(`body must not contain more than ${REQUESTS_MAX} requests`);
     } else if (depth === 0) {
-      if (c !== " " && c !== "\n" && c !== "\r" && c !== "\t") throw new MalformedMessage("the body is not JSON");
+      if (c !== " " && c !== "\n" && c !== "\r" && c !== "\t") throw new MalformedMessage("body is not valid JSON");
     } else if (c === '"') isText = true;
     else if (c === "}" && --depth === 0) objects.push(text.slice(from, i + 1));
   }
-  if (depth !== 0 || isText) throw new MalformedMessage("the body is not JSON");
+  if (depth !== 0 || isText) throw new MalformedMessage("body is not valid JSON");
   return objects;
 }
 

@@ -22,7 +22,7 @@ export class GuardedCall extends HttpCredentials implements CallContext {
     super(call);
     this.requestBytes = call.body.length;
     call.onGone(() => {
-      const reason = new RpcError(GrpcStatus.CANCELLED, "the client is gone");
+      const reason = new RpcError(GrpcStatus.CANCELLED, "client disconnected");
       this.#reason = reason;
       for (const callback of this.#callbacks.splice(0)) callback(reason);
     });

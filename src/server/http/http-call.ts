@@ -117,14 +117,14 @@ export function collectHttp1(
   response.on("error", () => {});
   // The body stays in memory until the response is sent or the client disconnects.
   response.once("close", withFaultBarrier(socket, onFault, giveBack));
-  if ((request.headersDistinct["host"]?.length ?? 0) > 1) return refuse(400, "there must be only one Host header");
+  if ((request.headersDistinct["host"]?.length ?? 0) > 1) return refuse(400, "multiple Host headers");
   if (memory.isRejected === true) return deny();
   const onData = (part: Buffer): void => {
     const total = bytes + part.length;
     if (ticket !== undefined && total > ticket.bytesMax) return deny();
-    if (total > budget.bodyBytesMax) return refuse(413, `a body must have at most ${budget.bodyBytesMax} bytes`);
+    if (total > budget.bodyBytesMax) return refuse(413, `request body exceeds ${budget.bodyBytesMax} bytes`);
     if (ticket !== undefined) ticket.charge(TICKET_ITEM_BYTES + part.length);
-    else if (!budget.grow(bytes, total)) return refuse(503, "too many large requests are under way");
+    else if (!budget.grow(bytes, total)) return refuse(503, "too many large requests in flight");
     bytes += part.length;
     parts.push(part);
   };

@@ -34,7 +34,7 @@ const CODES: Readonly<Record<number, Code>> = {
 const WITHOUT_USER: ReadonlySet<string> = new Set([etcdError("noUser").message, etcdError("authFailed").message]);
 
 /** etcd's message for a call without a token does not say what is missing. */
-const NO_TOKEN = "auth is on: get a token from /v3/auth/authenticate, and send it in the header Authorization";
+const NO_TOKEN = "auth is enabled: get a token from /v3/auth/authenticate and send it in the Authorization header";
 
 /** An error as reported to route clients. Internal server errors have no code. */
 export interface ErrorBody {

@@ -195,7 +195,7 @@ void test("a server-sent events watch resumes where it was cut off", async (cont
   );
   await engine.maintenance.compact(5);
   const gone = await fetch(`${at}?watch&revision=2`);
-  assert.equal(gone.status, 410, "after any other status, a browser asks again for ever");
+  assert.equal(gone.status, 410, "after any other status, a browser would reconnect forever");
   assert.match(await gone.text(), /COMPACTED/);
 });
 

@@ -101,7 +101,11 @@ void test("an invalid request gets an error, but never in place of another reque
   assert.doesNotMatch(second, / 400 /);
   const hosts = "GET /version HTTP/1.1\r\nHost: localhost\r\nHost: evil.example\r\n\r\n";
   assert.match(await talk(address, hosts), /^HTTP\/1\.1 400 [^]*there must be only one Host header/);
-  assert.match(await talk(address, "GET /readyz HTTP/1.0\r\n\r\n"), /^HTTP\/1\.1 200 /, "as HAProxy checks health");
+  assert.match(
+    await talk(address, "GET /readyz HTTP/1.0\r\n\r\n"),
+    /^HTTP\/1\.1 200 /,
+    "HAProxy sends its health checks this way",
+  );
 });
 
 void test("a closing server still responds to in-flight HTTP/1.1 calls", { timeout: 20_000 }, async (context) => {
@@ -239,7 +243,7 @@ void test("an oversized response has a different status from too many requests",
   assert.equal(
     (wireError(range) as Error).message,
     "etcdserver: the answer exceeds 67108864 bytes: set a limit, or use RangeStream",
-    "docs/compatibility.md has this text",
+    "docs/compatibility.md quotes this message",
   );
 });
 

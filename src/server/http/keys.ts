@@ -42,7 +42,7 @@ export function needsOfKeys(kind: "read" | "write"): (call: HttpCall) => readonl
 
 function keyOf(call: HttpCall): Uint8Array {
   const key = decodeKey(call.path.slice(PREFIX.length));
-  if (key.length === 0 && !isList(call)) throw invalidArgument("path", "it must be /kv/KEY, or /kv/?prefix for all keys");
+  if (key.length === 0 && !isList(call)) throw invalidArgument("path", "must be /kv/KEY, or /kv/?prefix for all keys");
   return key;
 }
 
@@ -86,7 +86,7 @@ function readOptionsOf(call: HttpCall): ReadOptions {
 /** Handles a GET of one key. */
 export async function getKey(client: Client, call: HttpCall): Promise<void> {
   const kv = await client.get(keyOf(call), readOptionsOf(call));
-  if (kv === undefined) return call.respond(404, JSON_TYPE, json({ error: "there is no such key" }));
+  if (kv === undefined) return call.respond(404, JSON_TYPE, json({ error: "key not found" }));
   if (call.query.has("json")) return call.respond(200, JSON_TYPE, json(kvJson(kv)));
   const { value } = kv;
   call.respond(
@@ -110,7 +110,7 @@ export async function getKey(client: Client, call: HttpCall): Promise<void> {
 export async function listKeys(backend: Backend, { call, context, caller }: Admitted, listed: FewAtATime): Promise<void> {
   const prefix = keyOf(call);
   const asked = Number(call.query.get("limit") ?? LIST_LIMIT);
-  if (!Number.isInteger(asked) || asked < 1) throw invalidArgument("limit", `it must be an integer from 1 to ${LIST_LIMIT}`);
+  if (!Number.isInteger(asked) || asked < 1) throw invalidArgument("limit", `must be an integer from 1 to ${LIST_LIMIT}`);
   const limit = Math.min(asked, LIST_LIMIT);
   const { count, revision } = await backend
     .clientOf(caller)

@@ -30,23 +30,23 @@ export function refusalOf(
 ): { readonly status: number; readonly reason: string } | undefined {
   const host = hostName(call.host);
   // HTTP/1.0 needs no Host header, and HAProxy's health checks send none. Browsers always do.
-  if (host === undefined && call.host !== "")
-    return { status: 400, reason: "the Host header must be a host, or a host and a port" };
+  if (host === undefined && call.host !== "") return { status: 400, reason: "invalid Host header: expected host or host:port" };
   // With TLS, the browser has verified the name against the certificate, so a DNS rebinding page
   // cannot connect.
   if (!call.isSecure && host !== undefined && !isOwnHost(host, options))
     return {
       status: 421,
-      reason: "the Host header must be an address, a private name, an advertised name, or one of allowedHosts (--allowed-hosts)",
+      reason:
+        "Host header must be an IP address, a private name, an advertised name, or listed in allowedHosts (--allowed-hosts)",
     };
   const origin = call.header("origin");
   if (origin !== undefined && !isOwnOrigin(origin, call.host, options)) {
-    return { status: 403, reason: "the Origin header must be this server or one of allowedOrigins (--allowed-origins)" };
+    return { status: 403, reason: "Origin header must match this server or be listed in allowedOrigins (--allowed-origins)" };
   }
   const site = call.header("sec-fetch-site");
   const isAllowed = options.allowedOrigins.includes(ANY) || (origin !== undefined && options.allowedOrigins.includes(origin));
   if (!isAllowed && (site === "cross-site" || site === "same-site")) {
-    return { status: 403, reason: "the request comes from another site" };
+    return { status: 403, reason: "cross-site request rejected" };
   }
   return undefined;
 }

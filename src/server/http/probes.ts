@@ -59,7 +59,7 @@ function linearizableRead(backend: Backend): Promise<string | undefined> {
         reject: (error) => resolve(error.message),
       });
     } catch (error) {
-      resolve(EngineError.is(error) ? error.message : "the read failed");
+      resolve(EngineError.is(error) ? error.message : "read failed");
     }
   });
 }

@@ -63,7 +63,7 @@ test("every route enforces its rule for every kind of user", SOON, async (contex
   for (const { method, path } of routesOf(server).table)
     assert.ok(
       asked.some(([its, at = ""]) => its === method && path.test(at)),
-      `${method} ${String(path)} has no row here`,
+      `${method} ${String(path)} has no row in EXPECTED`,
     );
   assert.equal(await statusOf(address, "GET /metrics", users.at(-1)), 401);
   const token = await tokenOf(address, "root");

@@ -139,6 +139,6 @@ export class Routes {
 
 function refuseMethod(call: HttpCall, { path, method }: Route): void {
   if (path !== KEYS) return call.respond(405, { ...TEXT, allow: method }, "Method Not Allowed\n");
-  const body = JSON.stringify({ error: "the method must be GET, PUT or DELETE" });
+  const body = JSON.stringify({ error: "method must be GET, PUT or DELETE" });
   call.respond(405, { ...JSON_TYPE, allow: "GET, HEAD, PUT, DELETE" }, `${body}\n`);
 }

@@ -72,7 +72,7 @@ async function forgotten(engine: Engine): Promise<void> {
   for (let tries = 1; ; tries++) {
     const watches = await inspect();
     if (watches === 0) return;
-    if (tries === 100) throw new Error(`${watches} watches are left of clients that are gone`);
+    if (tries === 100) throw new Error(`${watches} watches are left after their clients disconnected`);
     await new Promise((resolve) => setTimeout(resolve, 50));
   }
 }

@@ -44,29 +44,29 @@ export interface Rule {
 
 export const RULES: readonly Rule[] = [
   {
-    what: "a put of a key that a deletion to the last key covers, in the same branch",
-    why: "etcd does not notice it, although it refuses the same deletion with another range_end. The result would depend on the order.",
+    what: "a put and an open-ended delete that covers its key, in the same branch",
+    why: "etcd misses the overlap, although it rejects the same delete with any other range_end. The result would depend on the order.",
     leavesOut: (step) => step.kind === "call" && step.method === "Txn" && hasOpenDeletion(step.request) && hasPut(step.request),
   },
   {
     what: "a put in a nested transaction, and a deletion of the same key in a later one of the same branch",
-    why: "etcd looks only at earlier deletions. It would refuse the two in the other order.",
+    why: "etcd checks only earlier deletes. It would reject the two in reverse order.",
     leavesOut: (step) => step.kind === "call" && step.method === "Txn" && hasLaterDeletion(step.request),
   },
   {
     what: "a range at a negative revision in a transaction",
-    why: "this server reads the present, as for a single range. Etcd answers that the revision is compacted.",
+    why: "this server reads the latest revision, as for a plain Range. etcd reports that the revision is compacted.",
     leavesOut: (step) => step.kind === "call" && step.method === "Txn" && hasNegativeRevision(step.request),
   },
   {
     what: "a transaction that writes and reads a future or a compacted revision, while servers are stopped",
-    why: "the member that is asked refuses it. On the other members and after a kill, etcd 3.4 leaves out the reads and writes.",
+    why: "the member that receives it rejects it. On the other members, and after a kill, etcd 3.4 skips the reads and writes.",
     leavesOut: (step, { canStop, oldest, newest }) =>
       canStop && step.kind === "call" && step.method === "Txn" && hasRevisionOutside(step.request, oldest, newest),
   },
   {
-    what: "Unlock of a key that is no lock's",
-    why: "etcd deletes any key that it is given. This server leaves it as it is (server/serve.auth-calls.integration.test.ts).",
+    what: "Unlock of a key that is not a lock key",
+    why: "etcd deletes any key passed to Unlock. This server leaves it unchanged (server/serve.auth-calls.integration.test.ts).",
     leavesOut: (_step, { unlocksOtherKey }) => unlocksOtherKey,
   },
   {
@@ -80,13 +80,13 @@ export const RULES: readonly Rule[] = [
   },
   {
     what: "the revision in the header of a Campaign",
-    why: "etcd has the revision of its first transaction there, and this server the newest one at which the caller leads",
+    why: "etcd reports the revision of its first transaction, and this server the latest revision at which the caller is leader",
     allows: (step, theirs, ours) =>
       step.kind === "recipe" && step.method === "Campaign" && isDeepStrictEqual(withoutHeader(theirs), withoutHeader(ours)),
   },
   {
     what: "the order of kvs whose sorted fields are equal",
-    why: "etcd does not define it, and does not keep the order of more than twelve. This server sorts them by key.",
+    why: "etcd leaves it undefined, and its sort is unstable above twelve elements. This server breaks ties by key.",
     allows: (step, theirs, ours) =>
       step.kind === "call" &&
       (step.method === "Range" || step.method === "Txn") &&
@@ -94,31 +94,31 @@ export const RULES: readonly Rule[] = [
   },
   {
     what: "a watch from a negative revision",
-    why: "etcd 3.4 begins at the present. Later versions and this server refuse it as compacted.",
+    why: "etcd 3.4 starts at the current revision. Later versions and this server reject it as compacted.",
     leavesOut: (step) => step.kind === "watch" && step.creates.some(({ start_revision }) => (start_revision as number) < 0),
   },
   {
-    what: "the previous values at the first revision that is not compacted, in the events of a watch",
-    why: "this server has them. Etcd leaves them out, and also the deletions at that revision (Side.told).",
+    what: "previous values in watch events at the compact revision",
+    why: "this server sends them. etcd omits them, along with deletes at that revision (see differential-side.ts).",
   },
   {
-    what: "a lock for a lease that ended while it waited",
-    why: "etcd 3.4 grants it. Later versions and this server refuse it (server/serve.differential-streams.interop.test.ts).",
+    what: "a lock request whose lease ends while it waits",
+    why: "etcd 3.4 grants it. Later versions and this server reject it (server/serve.differential-streams.interop.test.ts).",
   },
   {
-    what: "progress of a stream with a watch that begins in the future",
+    what: "progress on a stream with a watch that starts at a future revision",
     why: "etcd 3.4 sends it. Later versions and this server do not.",
     leavesOut: (step, { hasFutureWatch }) => step.kind === "progress" && hasFutureWatch(step.stream),
   },
   {
-    what: "progress of a stream with a watch that ended because its history was gone",
-    why: "etcd 3.7 treats that watch as one that is behind, and sends no more progress on the stream",
+    what: "progress on a stream with a watch that was canceled by compaction",
+    why: "etcd 3.7 treats that watch as unsynced, and sends no more progress on the stream",
     only: "3.7",
     leavesOut: (step, { hasCompactedWatch }) => step.kind === "progress" && hasCompactedWatch(step.stream),
   },
   {
-    what: "the lease of a key if only keys are asked for",
-    why: "etcd 3.7 leaves it out. This server sends it, as earlier versions do.",
+    what: "the lease field with keys_only",
+    why: "etcd 3.7 omits it. This server sends it, as earlier versions do.",
     only: "3.7",
     allows: (step, theirs, ours) =>
       step.kind === "call" &&
@@ -126,8 +126,8 @@ export const RULES: readonly Rule[] = [
       isDeepStrictEqual(inOrderOfKeys(withoutLeasesOfKeys(theirs)), inOrderOfKeys(withoutLeasesOfKeys(ours))),
   },
   {
-    what: "which error a call gets if several things are wrong with it",
-    why: "etcd 3.7 checks leases, keys and revisions in another order. This server has the order of earlier versions.",
+    what: "which error is returned when several apply",
+    why: "etcd 3.7 checks leases, keys and revisions in a different order. This server follows earlier versions.",
     only: "3.7",
     allows: (_step, theirs, ours) => NOT_FOUND.includes(String(theirs)) && NOT_FOUND.includes(String(ours)),
   },

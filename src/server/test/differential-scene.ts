@@ -45,6 +45,6 @@ export async function keysUnder(client: WireClient, prefix: string, count: numbe
   const endMs = performance.now() + 10_000;
   // oxlint-disable-next-line no-await-in-loop -- looked at again and again
   while ((await client.call("etcdserverpb.KV", "Range", range)).count !== count) {
-    assert.ok(performance.now() < endMs, `there are not ${count} keys under ${prefix}`);
+    assert.ok(performance.now() < endMs, `timed out waiting for ${count} keys under ${prefix}`);
   }
 }

@@ -213,7 +213,7 @@ export class Side {
         await this.#ready();
         return;
       }
-      if (performance.now() > endMs) throw new Error(`leadership does not move: ${outcomes.join("; ")}`);
+      if (performance.now() > endMs) throw new Error(`failed to transfer leadership: ${outcomes.join("; ")}`);
     }
   }
 
@@ -226,7 +226,7 @@ export class Side {
         // oxlint-disable-next-line no-await-in-loop -- looked at again and again
         const found = await readiness(connection.client);
         if (found === "") break;
-        if (performance.now() > endMs) throw new Error(`a member does not become ready: ${found}`);
+        if (performance.now() > endMs) throw new Error(`timed out waiting for a member to become ready: ${found}`);
       }
     }
   }

@@ -76,7 +76,7 @@ export class Stream {
       },
       onEnd: (error) => {
         if (this.#call === call && error !== undefined && !(RpcError.is(error) && error.code === GrpcStatus.CANCELLED))
-          this.faults.push(`the stream has ended: ${String(error)}`);
+          this.faults.push(`stream ended unexpectedly: ${String(error)}`);
       },
     });
     this.create({ key: SENTINEL, watch_id: SENTINEL_ID, filters: [1], start_revision: revision === 0 ? 0 : revision + 1 }, true);
@@ -150,7 +150,7 @@ export class Stream {
     }
     for (const event of response.events) {
       const at = event.kv!.mod_revision;
-      if (revision < at) this.faults.push(`a response of revision ${revision} with an event of ${at}`);
+      if (revision < at) this.faults.push(`response at revision ${revision} contains an event at revision ${at}`);
       const last = told.at(-1);
       let group: Group;
       if (last?.kind === "events" && last.revision === at) {
@@ -158,7 +158,7 @@ export class Stream {
         if (this.#isStrict && event === response.events[0] && this.#open?.watch_id !== id)
           this.faults.push(`revision ${at} in two responses to ${id}`);
       } else {
-        if (last?.kind === "events" && last.revision > at) this.faults.push(`revision ${at} behind ${last.revision}`);
+        if (last?.kind === "events" && last.revision > at) this.faults.push(`revision ${at} arrived after ${last.revision}`);
         group = { kind: "events", revision: at, events: [] };
         told.push(group);
       }

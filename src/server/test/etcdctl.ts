@@ -38,7 +38,7 @@ export function etcdctl(address: string, args: readonly string[], options: RunOp
     child.once("error", reject);
     child.once("close", (code) => {
       const out = printed.join("");
-      if (GO_STACK.test(out)) reject(new Error(`etcdctl itself has crashed, so the test must not use these arguments\n${out}`));
+      if (GO_STACK.test(out)) reject(new Error(`etcdctl crashed; the test must not use these arguments\n${out}`));
       else resolve({ code, out });
     });
     // The command may exit without reading its input.

@@ -179,5 +179,5 @@ export const ETCDS: readonly Etcd[] = [
 /** Returns the reason to skip a test that needs etcd, or false. */
 export function skipWithout(version?: Etcd["version"]): string | false {
   if (ETCDS.some((etcd) => version === undefined || etcd.version === version)) return false;
-  return `there is no etcd ${version === undefined ? "" : `${version} `}on this machine`;
+  return `etcd ${version === undefined ? "" : `${version} `}is not installed`;
 }

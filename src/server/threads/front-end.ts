@@ -76,7 +76,7 @@ export class FrontEnd {
     const onFault = (fault: unknown, method: string): void => {
       const error = String((fault as Error | undefined)?.stack ?? fault).slice(0, ERROR_LENGTH_MAX);
       const times = faults.due(`${method} ${String(fault)}`, performance.now());
-      if (times > 0) log("error", "a client's call has failed because of a fault in this server", { method, error, times });
+      if (times > 0) log("error", "internal error while handling client call", { method, error, times });
     };
     const backend = engineBackend(engine, place.frontEnds);
     // Each large response leaves several copies behind as garbage, especially as JSON.
@@ -135,7 +135,7 @@ export class FrontEnd {
       onFault,
     });
     const reserve = new DescriptorReserve(() => {
-      const message = "connections are refused: the last file descriptors of the process are kept for the node";
+      const message = "refusing connections: remaining file descriptors are reserved for the node";
       log("warn", message, { openFilesMax: openFilesMax() ?? 0 });
     });
     this.#listeners = new Listeners(this.#rpc, {

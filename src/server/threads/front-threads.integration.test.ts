@@ -14,7 +14,7 @@ import { serve } from "../serve.ts";
 import { bytes, WireClient } from "../test/wire.ts";
 import { compiledUrl } from "../../../test/support/paths.ts";
 
-const skip = canSharePort() ? false : "several front ends need Linux and Node 22.12 or later";
+const skip = canSharePort() ? false : "multiple server threads require Linux and Node.js 22.12 or later";
 
 async function openEngine(context: TestContext): Promise<Engine> {
   const engine = await Engine.open({ dataDir: "memory:", name: "n1" });
@@ -99,7 +99,10 @@ void test("server threads serve all methods, and their calls are counted togethe
   }
   assert.equal((await fetch(`http://${address}/readyz`, { headers: { connection: "close" } })).status, 200);
   const started = (text: string): string => /process_start_time_seconds (\d+)/.exec(text)![1]!;
-  assert.ok(Math.abs(Number(started(here)) - Number(started(there))) <= 1, "a thread must tell the start of its process");
+  assert.ok(
+    Math.abs(Number(started(here)) - Number(started(there))) <= 1,
+    "a server thread must report the start time of the process",
+  );
 });
 
 void test("a server with several threads closes all of them, but not the engine", { skip }, async (context) => {

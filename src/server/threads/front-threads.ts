@@ -107,12 +107,12 @@ export class FrontThreads {
       transferList: portsOf(handle),
       execArgv: [],
       env: {},
-      name: `d-engine front end ${frontEnd}`,
+      name: `d-engine server thread ${frontEnd}`,
     });
     this.#workers.set(frontEnd, worker);
     return new Promise((resolve, reject) => {
       let isListening = false;
-      let reason = "without a reason";
+      let reason = "unknown reason";
       worker.on("message", (report: FrontReport) => {
         if (report.kind === "log") return this.#options.log(...report.line);
         isListening = report.kind === "listening";
@@ -125,8 +125,8 @@ export class FrontThreads {
       worker.once("exit", () => {
         this.#workers.delete(frontEnd);
         reject(
-          new EngineError("INTERNAL", `a front end ended while it was opened: ${reason}`, {
-            invariant: "a front end outlives its opening",
+          new EngineError("INTERNAL", `server thread exited during startup: ${reason}`, {
+            invariant: "a server thread does not exit during startup",
           }),
         );
         if (isListening && !this.#isClosing) this.#restart(frontEnd, reason);
@@ -135,7 +135,7 @@ export class FrontThreads {
   }
 
   #restart(frontEnd: number, reason: string): void {
-    this.#options.log("error", "a front end has ended and will be started again", { reason });
+    this.#options.log("error", "server thread exited; restarting", { reason });
     const timer = setTimeout(() => {
       this.#restarts.delete(timer);
       try {

@@ -47,7 +47,7 @@ export interface ReadBackup {
 
 /** Creates the error for corruption at a byte offset of the backup. */
 export function corruptBackup(offset: number, expected: string, found: string): EngineError<"CORRUPT"> {
-  return new EngineError("CORRUPT", `the backup is corrupt at byte ${offset}: expected ${expected}, found ${found}`, {
+  return new EngineError("CORRUPT", `backup is corrupt at byte ${offset}: expected ${expected}, found ${found}`, {
     path: "backup",
     offset,
     expected,
@@ -71,12 +71,11 @@ export async function readBackup(
     parts.begin(description);
     await readSlices(source, parts);
     const padding = await source.take(backupPaddingBytes(source.offset));
-    if (padding.some((byte) => byte !== 0)) throw corruptBackup(source.offset - padding.byteLength, "zeros", "other bytes");
+    if (padding.some((byte) => byte !== 0)) throw corruptBackup(source.offset - padding.byteLength, "zeros", "nonzero padding");
     const digest = source.digest();
     const stored = await source.takeAll(BACKUP_DIGEST_BYTES, "the digest");
-    if (!digest.equals(stored))
-      throw corruptBackup(source.offset - BACKUP_DIGEST_BYTES, "the digest of what comes before", "another");
-    if ((await source.take(1)).byteLength > 0) throw corruptBackup(source.offset - 1, "the end", "further bytes");
+    if (!digest.equals(stored)) throw corruptBackup(source.offset - BACKUP_DIGEST_BYTES, "a matching SHA-256 digest", "another");
+    if ((await source.take(1)).byteLength > 0) throw corruptBackup(source.offset - 1, "end of file", "trailing bytes");
     return { description, bytes: source.offset, digest: digest.toString("hex") };
   } finally {
     source.close();
@@ -90,28 +89,32 @@ async function readHeader(source: ByteSource): Promise<BackupDescription> {
     const next = await source.take(4);
     // An etcd database file has this magic number at byte 16.
     if (next.byteLength === 4 && new DataView(next.buffer, next.byteOffset).getUint32(0, true) === 0xed0cdaed) {
-      throw new EngineError("INCOMPATIBLE", "this is a snapshot of etcd, not a backup of d-engine", {
+      throw new EngineError("INCOMPATIBLE", "file is an etcd snapshot, not a d-engine backup", {
         what: "backup",
-        found: "a snapshot of etcd",
-        supported: "a backup of d-engine",
+        found: "an etcd snapshot",
+        supported: "a d-engine backup",
       });
     }
-    throw corruptBackup(0, "the beginning of a backup", "other bytes");
+    throw corruptBackup(0, "the backup magic number", "nonzero padding");
   }
   const bytes = view.getUint32(8, true);
   if (bytes > BACKUP_DESCRIPTION_BYTES_MAX) throw corruptBackup(8, `at most ${BACKUP_DESCRIPTION_BYTES_MAX} bytes`, `${bytes}`);
   const json = await source.takeAll(bytes, "a description");
-  if (view.getUint32(12, true) !== backupHeaderChecksum(header, json)) throw corruptBackup(0, "a header", "a bad checksum");
+  if (view.getUint32(12, true) !== backupHeaderChecksum(header, json)) throw corruptBackup(0, "a header", "a checksum mismatch");
   const version = view.getUint32(4, true);
   if (version !== BACKUP_VERSION) {
-    throw new EngineError("INCOMPATIBLE", `the backup has format ${version}, this program reads ${BACKUP_VERSION}`, {
-      what: "backup",
-      found: String(version),
-      supported: String(BACKUP_VERSION),
-    });
+    throw new EngineError(
+      "INCOMPATIBLE",
+      `unsupported backup format version ${version}; this release reads version ${BACKUP_VERSION}`,
+      {
+        what: "backup",
+        found: String(version),
+        supported: String(BACKUP_VERSION),
+      },
+    );
   }
   const description = readBackupDescription(decodeJson(json));
-  if (description === undefined) throw corruptBackup(BACKUP_HEADER_BYTES, "a description", "something else");
+  if (description === undefined) throw corruptBackup(BACKUP_HEADER_BYTES, "a description", "malformed data");
   const { featureLevel, writtenBy } = description;
   if (featureLevel > FEATURE_LEVEL) throw newerFeatureLevel("the backup", { found: featureLevel, writtenBy });
   return description;
@@ -126,13 +129,13 @@ async function readSlices(source: ByteSource, parts: BackupParts): Promise<void>
     const bytes = view.getUint32(0, true);
     const crc = view.getUint32(4, true);
     if (bytes > BACKUP_SLICE_BYTES_MAX)
-      throw corruptBackup(at, `a slice of at most ${BACKUP_SLICE_BYTES_MAX} bytes`, `one of ${bytes}`);
+      throw corruptBackup(at, `a slice of at most ${BACKUP_SLICE_BYTES_MAX} bytes`, `${bytes} bytes`);
     const isEnd = bytes === 0;
     const slice = await source.takeAll(isEnd ? BACKUP_END_BYTES - BACKUP_SLICE_HEADER_BYTES : bytes, `slice ${number}`);
-    if (crc !== backupSliceChecksum(number, slice)) throw corruptBackup(at, `slice ${number}`, "a bad checksum");
+    if (crc !== backupSliceChecksum(number, slice)) throw corruptBackup(at, `slice ${number}`, "a checksum mismatch");
     if (isEnd) {
       const said = new DataView(slice.buffer, slice.byteOffset, slice.byteLength).getFloat64(0, true);
-      if (said !== streamBytes) throw corruptBackup(at, `the end of ${streamBytes} bytes`, `that of ${said}`);
+      if (said !== streamBytes) throw corruptBackup(at, `an end marker for ${streamBytes} bytes`, `one for ${said} bytes`);
       return;
     }
     streamBytes += bytes;
@@ -184,7 +187,7 @@ class ByteSource {
   /** Returns exactly `bytes` bytes. Throws CORRUPT if the input is truncated. */
   async takeAll(bytes: number, what: string): Promise<Uint8Array> {
     const taken = await this.take(bytes);
-    if (taken.byteLength < bytes) throw corruptBackup(this.offset, what, "the end of the bytes");
+    if (taken.byteLength < bytes) throw corruptBackup(this.offset, what, "end of file");
     return taken;
   }
 
@@ -216,7 +219,7 @@ class ByteSource {
       this.#isOver = true;
       return false;
     }
-    if (!types.isUint8Array(value)) throw invalidArgument("from", "each piece must be a Uint8Array");
+    if (!types.isUint8Array(value)) throw invalidArgument("from", "each chunk must be a Uint8Array");
     this.#piece = value;
     return true;
   }

@@ -51,7 +51,7 @@ export class BackupWriter {
   slice(bytes: Uint8Array): Uint8Array<ArrayBuffer> {
     assert(
       bytes.byteLength > 0 && bytes.byteLength <= BACKUP_SLICE_BYTES_MAX,
-      "slices of a backup are neither empty nor too long",
+      "a backup slice is non-empty and within the size limit",
     );
     const slice = new Uint8Array(BACKUP_SLICE_HEADER_BYTES + bytes.byteLength);
     const view = new DataView(slice.buffer);

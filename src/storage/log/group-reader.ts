@@ -45,7 +45,7 @@ export class GroupReader {
       file.read(this.#header, offset);
       const header = readGroupHeader(this.#header);
       const bad = (): Error =>
-        corrupt({ path: segment.path, offset, expected: "the group written here", found: describeBytes(this.#header) });
+        corrupt({ path: segment.path, offset, expected: "a valid group", found: describeBytes(this.#header) });
       const length = storedBytes(LOG_FORMAT_VERSION, GROUP_HEADER_BYTES + (header?.recordBytes ?? 0));
       if (header?.version !== LOG_FORMAT_VERSION || offset + length > segment.usedBytes) throw bad();
       const stored = this.#stored.take(length);

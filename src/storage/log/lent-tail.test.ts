@@ -68,7 +68,7 @@ test("the disk thread knows about every inline append, across reports and segmen
   assert.ok((await writer.write(2_000)) > 1_950);
   const counted = [storage.logBytes, storage.times!.sync.count];
   assert.deepEqual(plain(await readAll(storage)), plain(writer.acknowledged));
-  assert.deepEqual(counted, [storage.logBytes, 2_000], "the gauges were right before the last report");
+  assert.deepEqual(counted, [storage.logBytes, 2_000], "the gauges must be correct before the last report");
   await checkAfterCrash(fileSystem, writer, 400 << 10);
 });
 
@@ -141,7 +141,7 @@ test("the node acknowledges no inline append to a file that has been removed", a
 
 test("the disk thread handles large writes, and all writes on a disk that is slow or stalled in the last minute", async () => {
   const writer = await new Writer().open(newSim(), LARGE);
-  assert.equal(await writer.write(10), 0, "the disk has not proved itself yet");
+  assert.equal(await writer.write(10), 0, "the disk is not yet known to be fast");
   await writer.write(10);
   assert.equal(await writer.write(3, 40_000), 0);
   assert.equal(await writer.write(3), 2);

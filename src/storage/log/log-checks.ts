@@ -12,24 +12,24 @@ export function checkLogWrite(
   log: { readonly base: SnapshotMeta; readonly lastIndex: number; readonly terms: TermRuns } | undefined,
   write: LogWrite,
 ): EngineError | undefined {
-  if (log === undefined) return invalidArgument("write", "the log has no base yet");
+  if (log === undefined) return invalidArgument("write", "log has no base yet");
   const { vote, entries } = write;
   if (vote !== undefined && !(Number.isSafeInteger(vote.term) && vote.term >= 0))
-    return invalidArgument("vote", `term ${vote.term}`);
+    return invalidArgument("vote", `invalid term ${vote.term}`);
   const first = entries[0];
   if (first === undefined) return undefined;
   const { base, lastIndex } = log;
   if (first.index > lastIndex + 1)
     return invalidArgument("entries", `entry ${first.index} after entry ${lastIndex} leaves a gap`);
   if (first.index <= base.lastIncludedIndex) {
-    return invalidArgument("entries", `entry ${first.index} is at or below the base, ${base.lastIncludedIndex}`);
+    return invalidArgument("entries", `entry ${first.index} is at or below the base index ${base.lastIncludedIndex}`);
   }
   let term = log.terms.at(first.index - 1);
   let index = first.index;
   for (const entry of entries) {
-    if (entry.index !== index) return invalidArgument("entries", `entry ${entry.index} instead of ${index}`);
+    if (entry.index !== index) return invalidArgument("entries", `expected entry ${index}, got ${entry.index}`);
     if (entry.term < term)
-      return invalidArgument("entries", `entry ${index} has term ${entry.term}, but the entry before has term ${term}`);
+      return invalidArgument("entries", `entry ${index} has term ${entry.term}, lower than the previous entry's term ${term}`);
     term = entry.term;
     index++;
   }

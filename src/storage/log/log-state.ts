@@ -71,23 +71,23 @@ export class LogState {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     let lowest = Infinity;
     for (let at = start; at < bytes.byteLength;) {
-      if (bytes.byteLength - at < LOG_RECORD_HEADER_BYTES) return "a record cut short";
+      if (bytes.byteLength - at < LOG_RECORD_HEADER_BYTES) return "a truncated record";
       const from = at + LOG_RECORD_HEADER_BYTES;
       const end = from + view.getUint32(at, true);
       const kind = view.getUint32(at + 4, true);
-      if (end > bytes.byteLength) return "a record cut short";
+      if (end > bytes.byteLength) return "a truncated record";
       if (kind === RECORD_ENTRY) {
-        if (end - from < 32) return "an entry cut short";
+        if (end - from < 32) return "a truncated entry";
         const index = view.getFloat64(from + 8, true);
         const term = view.getFloat64(from + 16, true);
         if (!(index > this.base.meta.lastIncludedIndex && index <= this.lastIndex + 1))
-          return `entry ${index} behind ${this.lastIndex}`;
+          return `entry ${index} after entry ${this.lastIndex}`;
         if (index < this.firstIndex) {
           this.#beginAt(index, term);
           lowest = Infinity;
         } else {
           const before = index > this.lastIndex ? this.terms.lastTerm : this.terms.at(index - 1);
-          if (!(term >= before)) return `entry ${index} of term ${term} behind term ${before}`;
+          if (!(term >= before)) return `entry ${index} of term ${term} after term ${before}`;
           if (index < lowest) lowest = index;
           if (index <= this.lastIndex || term !== before) this.terms.append(index, term);
         }
@@ -96,14 +96,14 @@ export class LogState {
         observer?.onEntry({ index, bytes, offset: from, end });
       } else if (kind === RECORD_VOTE) {
         const vote = readVote(bytes.subarray(from, end));
-        if (vote === undefined) return "no vote";
+        if (vote === undefined) return "an invalid vote record";
         this.vote = vote;
       } else if (kind === RECORD_BASE) {
         const base = readBase(decodeJson(bytes.subarray(from, end)));
-        if (base === undefined || base.meta.lastIncludedIndex > this.lastIndex) return "no base";
+        if (base === undefined || base.meta.lastIncludedIndex > this.lastIndex) return "an invalid base record";
         this.base = base;
       } else {
-        return `a record of kind ${kind}`;
+        return `a record of unknown kind ${kind}`;
       }
       at = end;
     }

@@ -236,7 +236,7 @@ export class SegmentLog {
       const isNext = header?.number === this.#groupNumber + 1 && at + length <= bytes;
       const group = isNext ? decodeGroup(header, groups.subarray(at), this.#buffer) : undefined;
       if (group === undefined || !verifyGroup({ segment: current.number, nonce: current.nonce, offset }, group))
-        throw corrupt({ path: current.path, offset, expected: "the group written here", found: "other bytes" });
+        throw corrupt({ path: current.path, offset, expected: "a valid inline-appended group", found: "invalid bytes" });
       this.#groupNumber++;
       this.#fold(group, GROUP_HEADER_BYTES, current, offset);
       at += length;
@@ -258,13 +258,13 @@ export class SegmentLog {
     const { lastIncludedIndex, lastIncludedTerm } = base.meta;
     assert(
       lastIncludedIndex >= this.#state.firstIndex - 1 && lastIncludedIndex <= this.#state.lastIndex,
-      "a state that keeps the log ends inside it",
+      "a base that keeps the log is within the log",
     );
     assert(
       this.#state.terms.at(lastIncludedIndex) === lastIncludedTerm,
-      "a state that keeps the log has the log's term at its last index",
+      "a base that keeps the log matches the log's term at its last index",
     );
-    assert(lastIncludedIndex >= this.#state.base.meta.lastIncludedIndex, "a state is not older than the one named before it");
+    assert(lastIncludedIndex >= this.#state.base.meta.lastIncludedIndex, "a new base is not older than the previous base");
     this.#writeGroup([jsonGroup(RECORD_BASE, base)]);
   }
 
@@ -509,7 +509,7 @@ export class SegmentLog {
 
   #fold(part: Uint8Array, start: number, segment: Segment, offset: number): void {
     const first = this.#state.fold(part, start);
-    assert(typeof first === "number", `the log takes only what follows its end: ${first}`);
+    assert(typeof first === "number", `appended records continue the log: ${first}`);
     if (first === Infinity) return;
     noteFirstIndex(this.#segments, first);
     // These may be two parts of one group. One item covers both, unless the second part starts at
@@ -572,7 +572,7 @@ export class SegmentLog {
 
   #segmentOf(number: number): Segment {
     const segment = this.#segments.find((candidate) => candidate.number === number);
-    assert(segment !== undefined, "the index names segments that are there");
+    assert(segment !== undefined, "every indexed segment exists");
     return segment;
   }
 }

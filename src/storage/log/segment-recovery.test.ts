@@ -79,7 +79,7 @@ const expected = (count: number): readonly string[] =>
 async function openError(fileSystem: SimFileSystem): Promise<EngineError> {
   const opened = openSim(fileSystem, { background: false, segmentBytes: 64 * 1024 });
   const error = await opened.then(
-    () => assert.fail("it must not open"),
+    () => assert.fail("opening must fail"),
     (thrown: unknown) => thrown,
   );
   assert.ok(EngineError.is(error));

@@ -94,7 +94,7 @@ export function recoverLog(
   }
   if (numbers.length === 0) {
     if (loadShutdownRecord(fileSystem, directory) > 0)
-      throw corrupt({ path: directory, offset: 0, expected: "the log of the last clean shutdown", found: "no segment" });
+      throw corrupt({ path: directory, offset: 0, expected: "the log of the last clean shutdown", found: "no segments" });
     return { log: undefined, spareBytes: keptSpareBytes(options), tailFrom: 0, configurationEntries: [] };
   }
 
@@ -148,7 +148,7 @@ export function recoverLog(
         const head = isLast ? state.nextHead(link.number) : undefined;
         const first = state.fold(bytes, GROUP_HEADER_BYTES, entries);
         if (state.firstIndex !== firstIndex) index.clear();
-        const problem = typeof first === "string" ? first : entries.malformed ? "an entry that cannot be read" : undefined;
+        const problem = typeof first === "string" ? first : entries.malformed ? "a malformed entry" : undefined;
         if (problem !== undefined) {
           checkLevel();
           throw corrupt({ path: segment.path, offset, expected: groupNumberText(groupNumber + 1), found: problem });
@@ -171,7 +171,7 @@ export function recoverLog(
   }
   if (state.base.meta.lastIncludedIndex < state.firstIndex - 1) {
     const path = segmentPath(directory, chain[0]!.head.previous);
-    throw corrupt({ path, offset: 0, expected: "a segment of the log", found: "no file" });
+    throw corrupt({ path, offset: 0, expected: "a log segment", found: "no file" });
   }
 
   checkLevel();
@@ -403,7 +403,7 @@ function copyGroups(
     for (let offset = copied.offset; offset < old.usedBytes;) {
       const group = reader.group(offset);
       // This group was valid a moment ago.
-      if (group === undefined) throw corrupt({ path: old.path, offset, expected: "the group read before", found: "another" });
+      if (group === undefined) throw corrupt({ path: old.path, offset, expected: "the previously read group", found: "another" });
       const length = group.end - offset;
       if (stagedBytes + length > staged.byteLength) flush();
       if (length > staged.byteLength) staged = new Uint8Array(length);

@@ -218,10 +218,10 @@ export class SegmentReader {
 
 /** Describes what was found instead of a group, for a CORRUPT error message. */
 export function describeBytes(bytes: Uint8Array): string {
-  if (bytes.byteLength < GROUP_HEADER_BYTES) return "the end of the file";
+  if (bytes.byteLength < GROUP_HEADER_BYTES) return "end of file";
   const header = readGroupHeader(bytes);
-  if (header !== undefined) return `a bad checksum or number (group ${header.number}, ${header.recordBytes} bytes)`;
-  return bytes.every((byte) => byte === 0) ? "zeros" : "no group";
+  if (header !== undefined) return `a checksum or sequence mismatch (group ${header.number}, ${header.recordBytes} bytes)`;
+  return bytes.every((byte) => byte === 0) ? "zeros" : "no group header";
 }
 
 /**

@@ -163,7 +163,7 @@ export class DiskStores {
     const store = this.#store(name);
     // The remainder of an aborted batch must not become part of another.
     if (first) store.abort();
-    else if (!store.isInBatch) throw invalidArgument("part", "its batch was given up");
+    else if (!store.isInBatch) throw invalidArgument("part", "its batch was aborted");
     return store.write(part, last);
   }
 
@@ -205,10 +205,14 @@ export class DiskStores {
       if (openStore === undefined) {
         const what = {
           what: "record store",
-          found: `a module's, in ${path}`,
+          found: `a custom store in ${path}`,
           supported: "the store that the engine was opened with",
         };
-        throw new EngineError("INCOMPATIBLE", `the data are in the store of a module, in ${path}: open with that module`, what);
+        throw new EngineError(
+          "INCOMPATIBLE",
+          `the data in ${path} belongs to a custom record store; open the engine with that store's module`,
+          what,
+        );
       }
       return guarded(path, "open", () => openStore(path)).then((store) => new ForeignStore(path, store));
     }
@@ -347,7 +351,7 @@ class ForeignStore implements OpenStore {
 
   async write(part: Uint8Array, last: boolean): Promise<void> {
     const problem = this.#batch.add(part);
-    assert(problem === undefined, "parts are made by this program");
+    assert(problem === undefined, "batch parts are well-formed");
     this.isInBatch = !last;
     if (!last) return;
     const { puts, deletes } = this.#batch;
@@ -426,12 +430,12 @@ async function loadRecordStore(module: string): Promise<OpenRecordStore> {
   } catch (error) {
     throw new EngineError(
       "INVALID_ARGUMENT",
-      `store: ${module} cannot be loaded: ${String(error)}`,
+      `store: failed to load ${module}: ${String(error)}`,
       { argument: "store", reason: String(error) },
       { cause: error },
     );
   }
-  if (typeof loaded.default !== "function") throw invalidArgument("store", `${module} exports no function by default`);
+  if (typeof loaded.default !== "function") throw invalidArgument("store", `default export of ${module} is not a function`);
   return loaded.default as OpenRecordStore;
 }
 
@@ -449,5 +453,5 @@ export async function recordStoreOpener(
 
 /** Creates the CORRUPT error for a referenced store that has no valid header. */
 export function noStoreHeader(path: string): Error {
-  return corrupt({ path, offset: 0, expected: "a header that says what the store holds", found: "none" });
+  return corrupt({ path, offset: 0, expected: "a store header", found: "none" });
 }

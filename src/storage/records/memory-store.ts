@@ -71,6 +71,6 @@ class MemoryRecordStore implements RecordStore {
   }
 
   #checkOpen(): void {
-    if (this.#closed) throw invalidArgument("store", "it is closed");
+    if (this.#closed) throw invalidArgument("store", "already closed");
   }
 }

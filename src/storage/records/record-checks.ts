@@ -4,7 +4,7 @@ import { RECORD_KEY_BYTES_MAX, RECORD_VALUE_BYTES_MAX, type RecordBatch } from "
 
 export function checkKey(key: Uint8Array): void {
   if (key.byteLength === 0 || key.byteLength > RECORD_KEY_BYTES_MAX) {
-    throw invalidArgument("key", `1 to ${RECORD_KEY_BYTES_MAX} bytes, not ${key.byteLength}`);
+    throw invalidArgument("key", `must be 1 to ${RECORD_KEY_BYTES_MAX} bytes, got ${key.byteLength}`);
   }
 }
 
@@ -14,12 +14,13 @@ export function checkBatch({ puts, deletes }: RecordBatch): void {
   const once = (key: Uint8Array): void => {
     checkKey(key);
     const name = String.fromCharCode.apply(null, key as unknown as number[]);
-    if (seen.has(name)) throw invalidArgument("batch", "a key comes once in a batch");
+    if (seen.has(name)) throw invalidArgument("batch", "contains a duplicate key");
     seen.add(name);
   };
   for (const [key, value] of puts) {
     once(key);
-    if (value.byteLength > RECORD_VALUE_BYTES_MAX) throw invalidArgument("value", `at most ${RECORD_VALUE_BYTES_MAX} bytes`);
+    if (value.byteLength > RECORD_VALUE_BYTES_MAX)
+      throw invalidArgument("value", `must be at most ${RECORD_VALUE_BYTES_MAX} bytes`);
   }
   for (const key of deletes) once(key);
 }

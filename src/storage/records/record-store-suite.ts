@@ -56,7 +56,7 @@ const CASES: readonly Case[] = [
     name: "a new store is empty",
     check: async (open) => {
       const store = await open();
-      same(await store.get(text("a")), undefined, "a key that is not there");
+      same(await store.get(text("a")), undefined, "a missing key");
       same((await read(store, { start: bytes() })).length, 0, "entries");
     },
   },
@@ -107,7 +107,7 @@ const CASES: readonly Case[] = [
       same(found.map(([key]) => hex(key)).join(), names.map(hex).join(), "keys");
       for (const [key, value] of found) same(hex(value), hex(key), "the value of its key");
       const back = await read(store, { start: bytes(), reverse: true });
-      same(back.map(([key]) => hex(key)).join(), names.map(hex).toReversed().join(), "keys backwards");
+      same(back.map(([key]) => hex(key)).join(), names.map(hex).toReversed().join(), "keys in reverse");
       for (let from = 0; from < names.length; from++) {
         const end = names[from + 3];
         const range = { start: names[from]!, ...(end === undefined ? {} : { end }) };
@@ -126,7 +126,7 @@ const CASES: readonly Case[] = [
             .slice(from, from + 3 < names.length ? from + 3 : undefined)
             .map(hex)
             .join(),
-          "a range backwards",
+          "a range in reverse",
         );
       }
     },
@@ -148,13 +148,13 @@ const CASES: readonly Case[] = [
       const found = first.done === true ? [] : [...first.value];
       for (let next = await iterator.next(); next.done !== true; next = await iterator.next()) found.push(...next.value);
       same(found.map(([, value]) => show(value)).join(), Array.from({ length: 2000 }, (_, at) => `${at}`).join(), "values");
-      same((await read(store, { start: bytes() })).length, 2000, "entries now");
+      same((await read(store, { start: bytes() })).length, 2000, "entries after the writes");
       for await (const piece of store.entries({ start: bytes() })) {
-        same(piece.length > 0, true, "no piece is empty");
+        same(piece.length > 0, true, "no page is empty");
         break;
       }
       await store.write({ puts: [[name(1), text("after a loop that was left")]], deletes: [] });
-      same(show(await store.get(name(1))), "after a loop that was left", "a write after it");
+      same(show(await store.get(name(1))), "after a loop that was left", "a write after an abandoned iteration");
     },
   },
   {
@@ -170,11 +170,11 @@ const CASES: readonly Case[] = [
       same(show(found), "value", "the value");
       found!.fill(0);
       for (const [one, other] of await read(store, { start: bytes() })) {
-        same(show(other), "value", "the value again");
+        same(show(other), "value", "the value from entries()");
         one.fill(0);
         other.fill(0);
       }
-      same(show(await store.get(text("key"))), "value", "the value after all that");
+      same(show(await store.get(text("key"))), "value", "the value after modifying the buffers");
     },
   },
   {
@@ -189,7 +189,7 @@ const CASES: readonly Case[] = [
         { puts: [[text("b"), text("x")] as const], deletes: [text("b")] },
         { puts: [[text("b"), text("x")] as const, [text("b"), text("y")] as const], deletes: [] },
       ];
-      for (const batch of wrong) await refuses(store.write(batch), "a wrong batch");
+      for (const batch of wrong) await refuses(store.write(batch), "an invalid batch");
       same(await keys(store, { start: bytes() }), "a", "keys");
     },
   },
@@ -210,7 +210,7 @@ const CASES: readonly Case[] = [
       );
       const found = await read(store, { start: numberKey(114, 0, 0), end: numberKey(115, 0, 0) });
       same(found.length, 10_000, "entries");
-      same(show(found[4_321]![1]), "value 8643", "one of them");
+      same(show(found[4_321]![1]), "value 8643", "a sampled value");
       same(store.bytes().used >= 0 && store.bytes().free >= 0, true, "bytes");
     },
   },
@@ -316,5 +316,5 @@ async function refuses(promise: Promise<unknown>, what: string): Promise<void> {
     if (EngineError.is(error, "INVALID_ARGUMENT")) return;
     throw error;
   }
-  throw new Error(`${what} was not refused`);
+  throw new Error(`${what} was not rejected`);
 }

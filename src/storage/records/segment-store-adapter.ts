@@ -51,7 +51,7 @@ class SegmentRecordStore implements RecordStore {
         for (let page = reading.read(PART_BYTES_MAX); page !== undefined; page = reading.read(PART_BYTES_MAX)) {
           const reader = new BatchReader();
           const problem = reader.add(page);
-          assert(problem === undefined, "what was read was verified");
+          assert(problem === undefined, "verified records are well-formed");
           yield reader.puts;
         }
       } finally {
@@ -83,6 +83,6 @@ class SegmentRecordStore implements RecordStore {
   }
 
   #checkOpen(): void {
-    if (this.#closed) throw invalidArgument("store", "it is closed");
+    if (this.#closed) throw invalidArgument("store", "already closed");
   }
 }

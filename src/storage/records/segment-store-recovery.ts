@@ -57,7 +57,7 @@ export function openSegmentStore(
   const numbers = fileSystem.exists(directory) ? listStoreSegments(options) : [];
   const first = numbers[0];
   if (first === undefined) {
-    throw corrupt({ path: storeSegmentPath(directory, 1), offset: 0, expected: "a segment of a store", found: "no file" });
+    throw corrupt({ path: storeSegmentPath(directory, 1), offset: 0, expected: "a store segment", found: "no file" });
   }
   const opened: OpenedStoreSegment[] = [];
   const window = new ReadWindow();
@@ -88,7 +88,7 @@ export function openSegmentStore(
     }
     if (scan.index.count !== scan.records) {
       const { path } = opened[0]!.reader;
-      throw corrupt({ path, offset: 0, expected: `${scan.records} records in all`, found: `${scan.index.count}` });
+      throw corrupt({ path, offset: 0, expected: `${scan.records} records in total`, found: `${scan.index.count}` });
     }
     scan.segments[scan.segments.length - 1]!.file = fileSystem.open(file, "write");
     return new SegmentStore(options, scan);
@@ -118,7 +118,8 @@ function continued(options: SegmentStoreOptions, opened: OpenedStoreSegment[], w
         const group = reader.group(offset);
         const part = group === undefined ? undefined : readPart(group.bytes);
         // These bytes were valid a moment ago, when readTail() read them.
-        if (part === undefined) throw corrupt({ path: reader.path, offset, expected: "the group read before", found: "another" });
+        if (part === undefined)
+          throw corrupt({ path: reader.path, offset, expected: "the previously read group", found: "another" });
         const bytes = group!.bytes.slice();
         writePart(bytes, { ...part, durableBytes: 0 });
         copied++;
@@ -235,7 +236,7 @@ class SegmentScan {
       }
     }
     if (about.ends !== undefined && segment.usedBytes !== ends) {
-      throw corrupt({ path, offset: segment.usedBytes, expected: "the end of a batch", found: "a batch without its end" });
+      throw corrupt({ path, offset: segment.usedBytes, expected: "the end of a batch", found: "an incomplete batch" });
     }
   }
 

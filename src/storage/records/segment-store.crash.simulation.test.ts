@@ -54,7 +54,7 @@ class Model {
   /** Fails unless `found` is the state as of the last synced batch or a later one. */
   check(found: string, context: string): void {
     const possible = this.states.slice(this.synced);
-    assert.ok(possible.includes(found), `${context}: not one of the ${possible.length} last states: ${found.slice(0, 300)}`);
+    assert.ok(possible.includes(found), `${context}: matches none of the last ${possible.length} states: ${found.slice(0, 300)}`);
   }
 }
 
@@ -169,7 +169,7 @@ describe("power failure in a store", () => {
         store.write(part, last);
       store.sync();
       fileSystem.crash();
-      assert.equal(contents(opened(fileSystem, "after going on")), `01=9:0${before === "" ? "" : " "}${before}`);
+      assert.equal(contents(opened(fileSystem, "after further writes")), `01=9:0${before === "" ? "" : " "}${before}`);
     }
   });
 
@@ -180,8 +180,8 @@ describe("power failure in a store", () => {
       fileSystem.crashAfterOperations(at);
       const model = run(fileSystem, { ...LIFE, seed: 7 });
       fileSystem.endProcess();
-      const seen = contents(opened(fileSystem, `end at ${at}`));
-      model.check(seen, `end at ${at}`);
+      const seen = contents(opened(fileSystem, `process killed at ${at}`));
+      model.check(seen, `process killed at ${at}`);
       fileSystem.crash();
       assert.equal(contents(opened(fileSystem, `crash after ${at}`)), seen);
     }
@@ -203,11 +203,11 @@ describe("power failure in a store", () => {
           live(store, own, { seed: seed * 10 + life, batches: 25 });
           if (random.uint32() % 2 === 0) store.close();
         } catch (error) {
-          if (!(error instanceof SimulatedCrash)) throw new Error(`seed ${seed}, life ${life}`, { cause: error });
+          if (!(error instanceof SimulatedCrash)) throw new Error(`seed ${seed}, round ${life}`, { cause: error });
         }
         if (random.uint32() % 3 === 0) fileSystem.endProcess();
         else fileSystem.crash();
-        const found = contents(opened(fileSystem, `seed ${seed}, life ${life}`));
+        const found = contents(opened(fileSystem, `seed ${seed}, round ${life}`));
         // All rounds write the same keys, so only the first can be compared in full. The others
         // only have to open.
         if (life === 0) own.check(found, `seed ${seed}`);

@@ -156,7 +156,7 @@ export class SegmentStore {
     });
     if (problem === undefined && this.#index.others + pending.others > OTHER_KEYS_MAX) {
       this.abort();
-      throw invalidArgument("batch", `more than ${OTHER_KEYS_MAX} keys that are no number keys`);
+      throw invalidArgument("batch", `more than ${OTHER_KEYS_MAX} keys that are not number keys`);
     }
     if (problem !== undefined) {
       this.abort();
@@ -185,7 +185,7 @@ export class SegmentStore {
       },
       onDead: (entry) => this.#forget(entry.place, entry.bytes),
     });
-    assert(this.#index.count === records, "a batch changes the number of records as it said");
+    assert(this.#index.count === records, "the record count after a batch matches its header");
     this.#syncIfLong(current.usedBytes);
   }
 
@@ -343,7 +343,7 @@ export class SegmentStore {
   #rewriteSlice(): void {
     if (this.#rewriting === undefined) {
       const segment = this.#segments[0]!;
-      assert(segment !== this.#current, "the segment that is written to is not rewritten");
+      assert(segment !== this.#current, "the active segment is never rewritten");
       const reader = openStoreReader(this.#options, segment.number, this.#rewriteWindow);
       reader.nonce = segment.nonce;
       this.#rewriting = { segment, reader, offset: segment.headBytes };
@@ -357,7 +357,7 @@ export class SegmentStore {
       const group = reader.group(offset);
       if (group === undefined) {
         const found = describeBytes(reader.view(offset, GROUP_HEADER_BYTES));
-        throw corrupt({ path: segment.path, offset, expected: "the group written here", found });
+        throw corrupt({ path: segment.path, offset, expected: "a valid group", found });
       }
       const place = segment.slot * OFFSET_SPAN + offset;
       readRecords(group.bytes, {
@@ -417,7 +417,7 @@ export class SegmentStore {
     const { segment, reader } = this.#rewriting!;
     assert(
       segment.liveRecords === 0 && segment === this.#segments[0],
-      "a segment goes once nothing in it is live, and the oldest first",
+      "only the oldest segment is removed, and only without live records",
     );
     this.sync();
     reader.close();
@@ -440,7 +440,7 @@ export class SegmentStore {
     const segment = this.#slots[slot]!;
     const record = this.#bytesAt(segment, offset, bytes);
     if (record.byteLength < bytes || readPut(record) === undefined) {
-      const found = record.byteLength < bytes ? "the end of the file" : "a bad checksum";
+      const found = record.byteLength < bytes ? "end of file" : "a checksum mismatch";
       throw corrupt({ path: segment.path, offset, expected: `a record of ${bytes} bytes`, found });
     }
     return record;

@@ -89,16 +89,16 @@ export interface PartReader {
 export function readRecords(bytes: Uint8Array, reader: PartReader): string | undefined {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   for (let at = PART_ROOM_BYTES; at < bytes.byteLength;) {
-    if (bytes.byteLength - at < LOG_RECORD_HEADER_BYTES) return "a record cut short";
+    if (bytes.byteLength - at < LOG_RECORD_HEADER_BYTES) return "a truncated record";
     const body = at + LOG_RECORD_HEADER_BYTES;
     const end = body + view.getUint32(at, true);
     const kind = view.getUint32(at + 4, true);
-    if (end > bytes.byteLength) return "a record cut short";
-    if (kind !== RECORD_PUT && kind !== RECORD_DELETE) return `a record of kind ${kind}`;
+    if (end > bytes.byteLength) return "a truncated record";
+    if (kind !== RECORD_PUT && kind !== RECORD_DELETE) return `a record of unknown kind ${kind}`;
     const keyAt = kind === RECORD_PUT ? body + 5 : body + 1;
     const keyBytes = keyAt <= end ? bytes[keyAt - 1]! : 0;
     if (keyBytes === 0 || keyAt + keyBytes > end || (kind === RECORD_DELETE && keyAt + keyBytes !== end))
-      return "a record without its key";
+      return "a record with an invalid key";
     if (kind === RECORD_PUT) reader.put(keyAt, keyBytes, at, end);
     else reader.delete(keyAt, keyBytes);
     at = end;

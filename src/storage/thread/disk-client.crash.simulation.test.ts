@@ -218,13 +218,13 @@ async function checkRecovered(storage: Storage, model: Model): Promise<void> {
   for (let at = model.acknowledged; at < model.states.length; at++) {
     const problem = difference(model.states[at]!);
     if (problem === undefined) return;
-    problems.push(`not state ${at}: ${problem}`);
+    problems.push(`does not match state ${at}: ${problem}`);
   }
   assert.fail(problems.join("\n"));
 
   function difference(state: ModelState): string | undefined {
     if (state.base === undefined || log === undefined)
-      return state.base === undefined && log === undefined ? undefined : "one has no base";
+      return state.base === undefined && log === undefined ? undefined : "base is missing on one side";
     if (log.vote.term !== state.vote.term || log.vote.votedFor !== state.vote.votedFor) return `vote ${JSON.stringify(log.vote)}`;
     if (log.base.lastIncludedIndex !== state.base.index || log.base.lastIncludedTerm !== state.base.term)
       return `base ${log.base.lastIncludedIndex}`;
@@ -322,7 +322,7 @@ describe("a crash at any file operation loses nothing acknowledged and exposes n
       // remove it.
       fileSystem.crash();
       const second = await openSim(fileSystem, { segmentBytes: SEGMENT_BYTES });
-      if (seen !== undefined) assert.deepEqual(plain(await readAll(second.storage)), seen, `process ended at operation ${at}`);
+      if (seen !== undefined) assert.deepEqual(plain(await readAll(second.storage)), seen, `process killed at operation ${at}`);
     }
   });
 

@@ -31,7 +31,7 @@ async function logWithSpare(freeBytes?: number): Promise<{ fileSystem: SimFileSy
   const entries = [entry(1, 1)];
   await storage.append({ vote: { term: 1, votedFor: "00000000000000aa" }, entries });
   while (port.server.background(false));
-  assert.equal(fileSystem.contents(SPARE).byteLength, SEGMENT_BYTES, "a spare is kept before anything needs it");
+  assert.equal(fileSystem.contents(SPARE).byteLength, SEGMENT_BYTES, "a spare is preallocated before it is needed");
   if (freeBytes !== undefined) fileSystem.limit(freeBytes);
   return { fileSystem, storage, entries };
 }
@@ -65,7 +65,7 @@ test("the first ENOSPC does not fail the storage: writes continue in the spare u
   );
   assert.equal(changes, 1);
   const reserve = storage.reserveBytes;
-  assert.ok(reserve >= SEGMENT_BYTES / 2, `${reserve} bytes are left when it is found out`);
+  assert.ok(reserve >= SEGMENT_BYTES / 2, `${reserve} reserved bytes remain when the full disk is detected`);
   assert.equal(await storage.makeRoom(), false);
   assert.ok(storage.full);
   assert.equal(await fill(storage, entries, 6), undefined, "the reserve has space for what must be written");
@@ -96,7 +96,7 @@ test("an exhausted reserve fails the storage with NO_SPACE, and with more space 
   const again = await openSim(fileSystem);
   const found = await readAll(again.storage);
   assert.deepEqual(plain(found.slice(0, entries.length)), plain(entries));
-  assert.ok(found.length <= entries.length + 1, "only the write that was refused with mayHaveApplied may be there, too");
+  assert.ok(found.length <= entries.length + 1, "only the write that failed with mayHaveApplied may also be present");
 });
 
 /**
@@ -112,9 +112,9 @@ async function freeByNaming(fileSystem: SimFileSystem, storage: Storage, entries
   await storage.discard(named);
   while (await storage.makeRoom());
   assert.equal(storage.full, false);
-  assert.ok(storage.firstIndex > named - 5, "the log before it is gone");
+  assert.ok(storage.firstIndex > named - 5, "the log before the snapshot is discarded");
   assert.equal(await fill(storage, entries, 2), undefined);
-  assert.ok(fileSystem.paths().includes(SPARE), "a spare is kept again");
+  assert.ok(fileSystem.paths().includes(SPARE), "the spare is recreated");
 }
 
 /** Creates a multi-segment log on a disk that has filled up, with an incomplete spare file or none. */
@@ -134,7 +134,7 @@ async function fullLog(hasSpare: boolean): Promise<{ fileSystem: SimFileSystem; 
 }
 
 for (const hasSpare of [true, false]) {
-  const what = hasSpare ? "a spare" : "zeros alone";
+  const what = hasSpare ? "a spare" : "only preallocated zeros";
   test(`a log on a full disk with ${what} releases space only once, and drops old entries when it references a snapshot`, async () => {
     const { fileSystem, storage, entries } = await fullLog(hasSpare);
     const before = storage.reserveBytes;
@@ -142,7 +142,7 @@ for (const hasSpare of [true, false]) {
     const after = storage.reserveBytes;
     assert.ok(after < before && after >= before / 4, `${before} bytes, then ${after}`);
     await storage.giveRoom();
-    assert.ok(storage.reserveBytes >= after - 1024, "the log gives no further space");
+    assert.ok(storage.reserveBytes >= after - 1024, "the log releases no more space");
     await storage.close();
     fileSystem.endProcess();
     const again = await openSim(fileSystem, { background: false });
@@ -346,7 +346,7 @@ describe("a fault at every single file operation", () => {
             assert.deepEqual(plain(found.slice(0, wanted.length)), plain(wanted), `${operation} ${after}`);
             assert.equal(await fill(again.storage, [...entries.slice(0, firstIndex - 1), ...found], 2), undefined);
           }
-          assert.fail("the log makes fewer calls than that");
+          assert.fail("the workload should finish in fewer than 400 operations");
         });
       }
     }

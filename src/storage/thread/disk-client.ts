@@ -161,8 +161,8 @@ class PortStorage implements Storage {
     // A store ahead of the log might hold entries that were never committed. A store older than the
     // log's base has lost synced data.
     if (index < log.base.lastIncludedIndex || index < log.firstIndex - 1 || index > log.lastIndex || termInLog !== term) {
-      const expected = `the state after an entry from ${log.base.lastIncludedIndex} to ${log.lastIndex} of the log`;
-      throw corrupt({ path: file, offset: 0, expected, found: `that after entry ${index} of term ${term}` });
+      const expected = `the state at a log entry from ${log.base.lastIncludedIndex} to ${log.lastIndex}`;
+      throw corrupt({ path: file, offset: 0, expected, found: `the state at entry ${index} of term ${term}` });
     }
     // A log can be bootstrapped again with a different configuration, which is then recorded only
     // in the log. A store that has advanced since has its own.
@@ -265,10 +265,11 @@ class PortStorage implements Storage {
     const wrong = this.#check(write);
     if (wrong !== undefined) return Promise.reject(wrong);
     const bytes = recordBytes(write);
-    if (bytes > WRITE_BYTES_MAX) return Promise.reject(invalidArgument("write", `${bytes} bytes, of at most ${WRITE_BYTES_MAX}`));
+    if (bytes > WRITE_BYTES_MAX)
+      return Promise.reject(invalidArgument("write", `${bytes} bytes exceeds the limit of ${WRITE_BYTES_MAX}`));
     if (this.#gatherer.bytes > this.#gatheredBytesMax) {
       const details = { limit: "unsyncedBytes", max: this.#gatheredBytesMax, retryAfterMs: Math.ceil(this.syncMs) + 1 };
-      return Promise.reject(new EngineError("OVERLOADED", "too many bytes wait for the disk", details));
+      return Promise.reject(new EngineError("OVERLOADED", "too many bytes waiting to be written to disk", details));
     }
     if (write.vote === undefined && write.entries.length === 0) return this.#settled();
     this.#note(write);
@@ -285,7 +286,7 @@ class PortStorage implements Storage {
     if (this.#base === undefined || !isRange || through > this.#lastIndex) {
       throw invalidArgument(
         "range",
-        `${from} to ${through} is not in the log, which is ${this.#firstIndex} to ${this.#lastIndex}`,
+        `entries ${from} to ${through} are outside the log (${this.#firstIndex} to ${this.#lastIndex})`,
       );
     }
     await this.#settled();
@@ -332,7 +333,7 @@ class PortStorage implements Storage {
     await this.#request({ kind: "syncStore", store: store.file });
     const isInside = this.#base !== undefined && index >= this.#base.lastIncludedIndex && index <= this.#lastIndex;
     if (!resetLog && !(isInside && this.#terms.at(index) === term))
-      throw invalidArgument("resetLog", `the log does not hold entry ${index}, or names a newer state`);
+      throw invalidArgument("resetLog", `log does not contain entry ${index}, or already has a newer base`);
     await this.#name({ meta, store: store.file, resetLog });
     const before = this.#store;
     this.#store = store;
@@ -348,11 +349,11 @@ class PortStorage implements Storage {
     const base = this.#base;
     const store = this.#store;
     if (base !== undefined && this.#lastIndex !== base.lastIncludedIndex)
-      throw invalidArgument("found", "the log holds entries already");
+      throw invalidArgument("found", "log already contains entries");
     if (base !== undefined && store !== undefined) {
       const { lastIncludedIndex: index, lastIncludedTerm: term } = base;
       if (index !== meta.lastIncludedIndex || term !== meta.lastIncludedTerm)
-        throw invalidArgument("found", `the log holds the state after entry ${index}, and is to begin with it`);
+        throw invalidArgument("found", `log already has a state at entry ${index} and must start from it`);
       await this.#name({ meta, store: store.file, resetLog: true });
       store.header = { ...store.header!, meta };
       return;
@@ -363,7 +364,7 @@ class PortStorage implements Storage {
   }
 
   async saveIdentity(bytes: Uint8Array): Promise<void> {
-    if (bytes.byteLength > IDENTITY_BYTES_MAX) throw invalidArgument("identity", `at most ${IDENTITY_BYTES_MAX} bytes`);
+    if (bytes.byteLength > IDENTITY_BYTES_MAX) throw invalidArgument("identity", `must be at most ${IDENTITY_BYTES_MAX} bytes`);
     await this.#request({ kind: "saveIdentity", bytes: bytes.slice() });
   }
 
@@ -379,14 +380,14 @@ class PortStorage implements Storage {
   async #close(): Promise<void> {
     if (this.#ended === undefined) {
       this.#tail?.end();
-      this.#ended = new EngineError("CLOSED", "the storage is closed", {});
+      this.#ended = new EngineError("CLOSED", "storage is closed", {});
       while (!this.#gatherer.isEmpty) this.#postAppend();
       this.#port.post({ id: this.#nextId++, kind: "close" });
     }
     try {
       await this.#port.close();
     } finally {
-      this.#rejectAll(new EngineError("CLOSED", "the storage was closed before the disk answered", {}, { mayHaveApplied: true }));
+      this.#rejectAll(new EngineError("CLOSED", "storage was closed before the disk responded", {}, { mayHaveApplied: true }));
     }
   }
 
@@ -537,7 +538,7 @@ class PortStore implements StateStore {
   }
 
   async write(part: Uint8Array, { last, header }: { readonly last: boolean; readonly header?: StoreHeader }): Promise<void> {
-    assert(header === undefined || last, "a header comes with the end of a batch");
+    assert(header === undefined || last, "only the last part of a batch has a header");
     await this.#write(part, last && header === undefined);
     if (header === undefined) return;
     // The header is the batch's last part, so the two take effect atomically.
@@ -556,7 +557,7 @@ class PortStore implements StateStore {
   }
 
   async name({ resetLog }: { readonly resetLog: boolean }): Promise<void> {
-    assert(this.header !== undefined, "a store that is named holds a state");
+    assert(this.header !== undefined, "an activated store has a header");
     this.#isOver = true;
     try {
       await this.#storage.name(this, resetLog);
@@ -605,7 +606,7 @@ function decodeEntries(bytes: Uint8Array): Entry[] {
   for (let at = 0; at < bytes.byteLength;) {
     const entry = decodeEntry(bytes, at);
     if (entry === undefined)
-      throw new EngineError("INTERNAL", "the disk answered with an entry that cannot be read", {
+      throw new EngineError("INTERNAL", "the disk thread returned a malformed entry", {
         invariant: "verified entries decode",
       });
     entries.push(entry);

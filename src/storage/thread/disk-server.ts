@@ -144,12 +144,12 @@ export class DiskServer {
   }
 
   #answer(request: Exclude<DiskRequest, { kind: "close" }>): DiskValue | Promise<DiskValue> {
-    if (this.#isCorrupt && request.kind !== "setAside") throw invalidArgument(request.kind, "the directory is corrupt");
+    if (this.#isCorrupt && request.kind !== "setAside") throw invalidArgument(request.kind, "data directory is corrupt");
     switch (request.kind) {
       case "open":
         return request.isCorrupt === true ? this.#openCorrupt() : this.#open(request.tailBytesMax);
       case "setAside": {
-        if (!this.#isCorrupt) throw invalidArgument("setAside", "the directory is in use");
+        if (!this.#isCorrupt) throw invalidArgument("setAside", "data directory is in use");
         const directory = this.#directory;
         setCorruptMemberAside(this.#fileSystem, { directory, kept: `${directory}/${request.name}`, identity: request.identity });
         this.#isCorrupt = false;
@@ -165,7 +165,7 @@ export class DiskServer {
         const base = foundingBase(request.meta);
         if (this.#log === undefined) this.#log = SegmentLog.begin(this.#logOptions, base, this.#spareBytes);
         else if (this.#log.isFresh) this.#log.reset(base);
-        else throw invalidArgument("found", "the log holds a vote, an entry or a state already");
+        else throw invalidArgument("found", "log already contains a vote, entries or a snapshot");
         return undefined;
       }
       case "nameStore": {
@@ -181,7 +181,7 @@ export class DiskServer {
         if (!(from >= log.state.firstIndex && from <= through && through <= log.state.lastIndex)) {
           throw invalidArgument(
             "range",
-            `${from} to ${through} is not in the log, which is ${log.state.firstIndex} to ${log.state.lastIndex}`,
+            `entries ${from} to ${through} are outside the log (${log.state.firstIndex} to ${log.state.lastIndex})`,
           );
         }
         return log.read({ from, through, bytesMax });
@@ -238,7 +238,7 @@ export class DiskServer {
   }
 
   #open(tailBytesMax: number): RecoveredWire {
-    if (this.#opened) throw invalidArgument("open", "it is open already");
+    if (this.#opened) throw invalidArgument("open", "storage is already open");
     this.#opened = true;
     this.#fileSystem.makeDirectory(this.#directory);
     const identity = loadIdentity(this.#fileSystem, this.#directory);
@@ -272,7 +272,7 @@ export class DiskServer {
   }
 
   #running(): SegmentLog {
-    if (this.#log === undefined) throw invalidArgument("log", "it has no base yet");
+    if (this.#log === undefined) throw invalidArgument("log", "has no base yet");
     return this.#log;
   }
 

@@ -130,7 +130,7 @@ function handedOver(request: DiskMessage): ArrayBuffer[] {
 }
 
 function threadEnded(directory: string, cause: Error | undefined): EngineError<"DISK_FAILED"> {
-  const message = `the disk thread of ${directory} ended${cause === undefined ? "" : `: ${cause.message}`}`;
+  const message = `disk thread for ${directory} exited${cause === undefined ? "" : `: ${cause.message}`}`;
   const details = { operation: "thread", path: directory, errno: (cause as NodeJS.ErrnoException | undefined)?.code ?? "EXIT" };
   return new EngineError("DISK_FAILED", message, details, { mayHaveApplied: true, cause });
 }
@@ -218,7 +218,7 @@ class InlinePort implements DiskPort {
     try {
       return run();
     } catch (error) {
-      const invariant = `the disk's code does not throw: ${String(error)}`;
+      const invariant = `unexpected exception in disk code: ${String(error)}`;
       const failure = new EngineError("INTERNAL", invariant, { invariant }, { mayHaveApplied: true });
       this.tell({ id: 0, error: toWire(failure), fatal: true });
       return true;

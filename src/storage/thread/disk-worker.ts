@@ -126,6 +126,6 @@ function transferable(value: DiskValue): Transferable[] {
 function whole(bytes: Uint8Array): ArrayBuffer {
   const { buffer } = bytes;
   // The buffer may be larger than the page. All of it is reused for a later page.
-  assert(buffer instanceof ArrayBuffer && bytes.byteOffset === 0, "an answer has a buffer of its own");
+  assert(buffer instanceof ArrayBuffer && bytes.byteOffset === 0, "a response owns its buffer");
   return buffer;
 }

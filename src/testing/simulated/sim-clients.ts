@@ -49,7 +49,7 @@ export class SimClients {
     const { nodes, scheduler } = this.#cluster;
     const settings = resolveConnectOptions({ ...options, tls: undefined, endpoints: nodes.map(urlOf) });
     if (settings.protocol === "etcd")
-      throw new EngineError("UNSUPPORTED", "a test cluster does not speak etcd's protocol", {
+      throw new EngineError("UNSUPPORTED", "a test cluster does not support the etcd protocol", {
         feature: "protocol",
         server: "test cluster",
       });
@@ -59,7 +59,7 @@ export class SimClients {
     const process = new SimProcess(new SimMachine({ name, scheduler }));
     const dial: Dial = (address, attempt) => {
       const node = nodes.find((each) => urlOf(each) === address);
-      if (node?.engine === undefined || node.process === undefined) return Promise.reject(noEndpoint("nobody listens there"));
+      if (node?.engine === undefined || node.process === undefined) return Promise.reject(noEndpoint("connection refused"));
       return openOwnLink((listener) => this.#open(process, node, listener, caller), attempt);
     };
     return openRemoteClient(settings, { clock: process.clock, random: this.#random.split(name), dial, close: () => {} });
@@ -82,7 +82,7 @@ export class SimClients {
     this.serve(node);
     const member = node.process!;
     const streams = this.#streams.get(member)!;
-    const onEnd = (): void => listener.onEnd(noEndpoint("the connection is lost"));
+    const onEnd = (): void => listener.onEnd(noEndpoint("connection lost"));
     const onBroken = (): void => {
       client.deliver(onEnd);
       member.deliver(() => served.close());

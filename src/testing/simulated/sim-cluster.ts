@@ -144,7 +144,7 @@ export class SimCluster<E extends SimFront = Engine> {
 
   node(name: string): SimNode<E> {
     const node = this.nodes.find((item) => item.name === name);
-    if (node === undefined) throw new RangeError(`there is no node ${name}`);
+    if (node === undefined) throw new RangeError(`unknown node ${name}`);
     return node;
   }
 
@@ -174,7 +174,7 @@ export class SimCluster<E extends SimFront = Engine> {
           (error: Error) => {
             if (node.process !== process) return;
             node.openingError = error;
-            this.scheduler.note(`${node.name} does not open: ${EngineError.is(error) ? error.code : error.message}`);
+            this.scheduler.note(`${node.name} failed to open: ${EngineError.is(error) ? error.code : error.message}`);
           },
         );
       });
@@ -204,7 +204,7 @@ export class SimCluster<E extends SimFront = Engine> {
    * impostor.
    */
   setStranger(node: SimNode<E>, refusal: string | undefined): void {
-    this.scheduler.note(`a stranger ${refusal === undefined ? "leaves" : "answers at"} the address of ${node.name}`);
+    this.scheduler.note(`an impostor ${refusal === undefined ? "leaves" : "responds at"} the address of ${node.name}`);
     const stranger = (reason: string): Stranger => ({
       refusal: `incarnation: ${reason}`,
       answer: encodeFoundingAnswer({ kind: "lost", isLed: false, reason }),
@@ -214,7 +214,7 @@ export class SimCluster<E extends SimFront = Engine> {
 
   /** Puts a new, empty disk into a machine that is down. */
   wipe(node: SimNode<E>): void {
-    if (node.process !== undefined) throw new Error("a disk is changed while the machine is down");
+    if (node.process !== undefined) throw new Error("cannot wipe the disk of a running machine");
     this.scheduler.note(`${node.name} gets an empty disk`);
     node.disk.wipe();
     node.memberId = "";
@@ -238,17 +238,17 @@ export class SimCluster<E extends SimFront = Engine> {
   }
 
   pause(node: SimNode<E>): void {
-    this.scheduler.note(`${node.name} stops`);
+    this.scheduler.note(`${node.name} is paused`);
     node.process?.pause();
   }
 
   resume(node: SimNode<E>, random?: SimRandom): void {
-    this.scheduler.note(`${node.name} goes on`);
+    this.scheduler.note(`${node.name} resumes`);
     node.process?.resume(random);
   }
 
   suspend(node: SimNode<E>): void {
-    this.scheduler.note(`${node.name} sleeps`);
+    this.scheduler.note(`${node.name} is suspended`);
     node.machine.suspend();
   }
 

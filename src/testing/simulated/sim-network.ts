@@ -394,7 +394,7 @@ export class SimEndpoint implements Transport {
     const isStale = link.state === "up" && link.bootId !== bootId;
     if (isStale || link.state === "waiting") this.#dialAfter(link, 0);
     link.wasCalled = true;
-    if (isStale) this.#events.onDown(memberId, "the other side has restarted");
+    if (isStale) this.#events.onDown(memberId, "the peer restarted");
   }
 
   /** The peer's response takes another event, and requires its process to be running. */
@@ -440,7 +440,8 @@ export class SimEndpoint implements Transport {
       this.#events.onRefused(link.peer.id, refusal);
       return;
     }
-    const ours = answer.memberId === link.peer.id ? this.#events.judge(answer) : `this address is member ${answer.memberId}`;
+    const ours =
+      answer.memberId === link.peer.id ? this.#events.judge(answer) : `this address belongs to member ${answer.memberId}`;
     if (ours !== undefined) {
       this.#dialAfter(link, REDIAL_REFUSED_MS);
       const from = this.#hello().memberId;

@@ -64,7 +64,7 @@ export class SimRandom implements Random {
   /** Returns one of the items. Throws a RangeError if there are none. */
   pick<T>(items: readonly T[]): T {
     const item = items[this.below(items.length)];
-    if (item === undefined) throw new RangeError("nothing to pick from");
+    if (item === undefined) throw new RangeError("cannot pick from an empty list");
     return item;
   }
 

@@ -35,7 +35,7 @@ test("all promises settled by an event run before the next event", async () => {
 
 test("a canceled event does not run, and an event that throws ends the run", async () => {
   const scheduler = new SimScheduler();
-  scheduler.at(1, () => assert.fail("it was cancelled")).cancel();
+  scheduler.at(1, () => assert.fail("a canceled event ran")).cancel();
   scheduler.at(2, () => {
     throw new Error("as planned");
   });

@@ -93,7 +93,7 @@ export class SimScheduler {
    * Rejects with anything thrown by an event or the check after it. Runs must not overlap.
    */
   run(stop: () => boolean): Promise<void> {
-    if (this.#running) return Promise.reject(new Error("the simulation is running already"));
+    if (this.#running) return Promise.reject(new Error("the simulation is already running"));
     this.#running = true;
     return new Promise((resolve, reject) => {
       let over = false;
@@ -116,7 +116,7 @@ export class SimScheduler {
           settled = false;
           this.#instantEvents = event.time === this.now ? this.#instantEvents + 1 : 0;
           if (this.#instantEvents > INSTANT_EVENTS_MAX)
-            throw new Error(`time stands still at ${this.now} ms: something wakes itself for ever`);
+            throw new Error(`livelock at ${this.now} ms: events keep being scheduled without time advancing`);
           this.now = event.time;
           this.events++;
           this.#mix(Math.floor(event.time * 1000) | 0);

@@ -117,7 +117,7 @@ async function runRound(context: TestContext, round: number, workload: string, f
   return outcome;
 }
 
-const skip = DRIVER === undefined && "ETCD_ROBUSTNESS names no driver";
+const skip = DRIVER === undefined && "ETCD_ROBUSTNESS is not set";
 for (let round = 0; round < Number(ROUNDS); round++) {
   const [workload, fault] = [WORKLOADS[round % WORKLOADS.length]!, FAULTS[round % FAULTS.length]!];
   const title = `etcd's robustness framework accepts the history of a cluster with faults, round ${round + 1}: ${workload}, ${fault}`;
@@ -126,7 +126,7 @@ for (let round = 0; round < Number(ROUNDS); round++) {
     if (round > 0) return;
     for (const [name, [check, reason]] of Object.entries(MUTANTS)) {
       assert.match(mutants[name]![check], reason, name);
-      context.diagnostic(`doctored history "${name}": ${check} ${mutants[name]![check].split(" - ")[0]}`);
+      context.diagnostic(`mutant history "${name}": ${check} ${mutants[name]![check].split(" - ")[0]}`);
     }
   });
 }

@@ -29,7 +29,7 @@ async function cancellationIsSeen(client: InteropClient, cancelOne: () => Promis
       await new Promise((resolve) => setImmediate(resolve));
     } while (performance.now() < until);
   }
-  assert.fail("the server has seen none of five cancellations");
+  assert.fail("the server observed none of five cancellations");
 }
 
 function isCode(code: number): (error: unknown) => boolean {

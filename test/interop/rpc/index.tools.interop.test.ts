@@ -31,7 +31,7 @@ const h2spec = process.env["RPC_H2SPEC"] ?? "h2spec";
 
 /** Returns the reason to skip a test, or false. */
 function missing(isThere: boolean, what: string): string | false {
-  return isThere ? false : `${what} is not on this machine`;
+  return isThere ? false : `${what} is not available`;
 }
 
 const skips = {
@@ -139,7 +139,7 @@ async function firstLine(child: ChildProcess): Promise<string> {
     text += String(chunk);
     if (text.includes("\n")) return text.split("\n")[0]!;
   }
-  throw new Error("the peer ended");
+  throw new Error("the peer exited before printing its port");
 }
 
 for (const [name, skip, command, args] of [

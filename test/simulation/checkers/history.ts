@@ -189,7 +189,7 @@ export class DataModel {
       const before = versions.at(-1);
       const isLive = before !== undefined && before.value !== undefined;
       if (event.kind === "delete") {
-        if (!isLive) throw new CheckFailure("data", `revision ${change.revision} deletes ${event.key}, which is not there`);
+        if (!isLive) throw new CheckFailure("data", `revision ${change.revision} deletes ${event.key}, which does not exist`);
         versions.push({ modRevision: change.revision, createRevision: 0, version: 0, value: undefined });
         continue;
       }

@@ -52,7 +52,7 @@ export function checkKeys(
     if (found === false)
       throw new CheckFailure(
         "key linearizability",
-        `the operations on ${key} have no order:\n  ${list.map((item) => JSON.stringify(item.operation)).join("\n  ")}`,
+        `the operations on ${key} have no valid order:\n  ${list.map((item) => JSON.stringify(item.operation)).join("\n  ")}`,
       );
     if (found === undefined) decided = false;
   }

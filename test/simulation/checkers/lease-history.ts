@@ -80,15 +80,15 @@ export class LeaseHistory {
 
   #onEnd(record: LeaseRecord, cause: "expiry" | "revocation" | undefined, revision: number): void {
     const left = this.#model.range(`${record.label}/`, revision);
-    if (left.length > 0) this.#fail(record, `ended at revision ${revision}, but ${left[0]?.key} is still there`);
+    if (left.length > 0) this.#fail(record, `ended at revision ${revision}, but ${left[0]?.key} still exists`);
     if (cause === "revocation") {
-      if (record.revokeCalledAt === undefined) this.#fail(record, `was revoked at revision ${revision}, and nobody asked for it`);
+      if (record.revokeCalledAt === undefined) this.#fail(record, `was revoked at revision ${revision} without a revoke request`);
     } else {
       this.#checkNotEarly(record);
       const isHeld =
         record.held !== undefined && !record.isAbandoned && record.revokeCalledAt === undefined && record.process.alive;
       if (this.#promises.keptLive && record.isKept && isHeld)
-        this.#fail(record, `expired at revision ${revision} though it was kept`);
+        this.#fail(record, `expired at revision ${revision} although it was kept alive`);
     }
     const { held, process } = record;
     if (held === undefined || !process.alive) return;
@@ -104,7 +104,10 @@ export class LeaseHistory {
     for (const call of calls) {
       const earliest = call + ttlMs / (1 + this.#drift) - ROUNDING_MS;
       if (endedAt < earliest)
-        this.#fail(record, `ended at ${endedAt}, ${earliest - endedAt} ms before its time after the call at ${call}`);
+        this.#fail(
+          record,
+          `ended at ${endedAt}, ${earliest - endedAt} ms before its TTL elapsed, counting from the call at ${call}`,
+        );
     }
   }
 
@@ -125,7 +128,7 @@ export class LeaseHistory {
     const latest = last + ttlMs * (1 + this.#drift) + lateMsMax;
     const endedAt = record.endedAt ?? now;
     if (endedAt > latest)
-      this.#fail(record, `lived until ${endedAt}, ${endedAt - latest} ms beyond its time and what is allowed`);
+      this.#fail(record, `lived until ${endedAt}, ${endedAt - latest} ms longer than its TTL and tolerance allow`);
   }
 
   #fail(record: LeaseRecord, finding: string): never {

@@ -68,7 +68,7 @@ function checkTold(operation: Operation, model: DataModel): void {
   if (told === undefined) return;
   const asked = pastOf(body);
   if (told.revision > model.revision)
-    fail(`the error names a revision that does not exist (the last is ${model.revision})`, operation);
+    fail(`the error reports a revision that does not exist (the latest is ${model.revision})`, operation);
   // The first revision of history is still readable, but compacting to it again is rejected.
   const isSo = asked.some((revision) =>
     told.code === "FUTURE_REVISION"
@@ -83,9 +83,9 @@ function checkTold(operation: Operation, model: DataModel): void {
     body.how === "scan" &&
     body.at === undefined &&
     model.wasReplaced(operation.node.split("#", 1)[0]!, operation.call, operation.end);
-  if (!isSo && !isReplaced) fail(`refused with ${told.code}, which is wrong`, operation);
+  if (!isSo && !isReplaced) fail(`rejected with ${told.code}, which is wrong`, operation);
   if (model.appliedAt(told.revision) > operation.end)
-    fail(`the error names revision ${told.revision} before anybody had applied it`, operation);
+    fail(`the error reports revision ${told.revision} before anybody had applied it`, operation);
 }
 
 /** Checks that no revision is read after its compaction was acknowledged. Eventual reads are exempt. */
@@ -129,18 +129,18 @@ function checkUnknown(operation: Operation, model: DataModel): void {
   if (body.kind !== "compareAndSwap") return;
   const revision = model.putAt(body.value);
   if (revision !== undefined && model.at(body.key, revision - 1).value !== body.expected) {
-    fail(`a swap happened at revision ${revision} though the value before it was another`, operation);
+    fail(`a swap was applied at revision ${revision} although the previous value did not match`, operation);
   }
 }
 
 function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number, Operation>): void {
   const { body, revision } = operation;
   if (revision !== undefined && revision > model.revision)
-    fail(`the answer has a revision that does not exist (the last is ${model.revision})`, operation);
+    fail(`the response has a revision that does not exist (the latest is ${model.revision})`, operation);
   if (revision !== undefined && model.appliedAt(revision) > operation.end)
-    fail(`the answer has revision ${revision} before anybody had applied it`, operation);
+    fail(`the response has revision ${revision} before anybody had applied it`, operation);
   if (revision !== undefined && revision < (operation.minRevision ?? 0))
-    fail(`the answer is behind the revision that was asked for`, operation);
+    fail(`the response is behind the revision requested with minRevision`, operation);
   switch (body.kind) {
     case "put":
       if (revision === undefined) fail("a put without a revision", operation);
@@ -149,7 +149,7 @@ function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number
     case "delete":
       if (body.deleted === 0) {
         if (revision !== undefined && model.at(body.key, revision).value !== undefined)
-          fail("deleted nothing, but the key was there", operation);
+          fail("deleted nothing, but the key existed", operation);
       } else {
         if (revision === undefined) fail("a delete without a revision", operation);
         claim(operation, revision, { kind: "delete", key: body.key, value: "", cause: "request" }, model, claimed);
@@ -158,9 +158,9 @@ function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number
     case "compareAndSwap": {
       const made = model.putAt(body.value);
       if (body.swapped === false) {
-        if (made !== undefined) fail(`said not to have swapped, but did at revision ${made}`, operation);
+        if (made !== undefined) fail(`reported no swap, but swapped at revision ${made}`, operation);
       } else {
-        if (made === undefined) fail("said to have swapped, but the value is nowhere", operation);
+        if (made === undefined) fail("reported a swap, but the value was never written", operation);
         operation.revision ??= made;
         claim(operation, made, { kind: "put", key: body.key, value: body.value, cause: undefined }, model, claimed);
         if (model.at(body.key, made - 1).value !== body.expected) fail("swapped though the value before was another", operation);
@@ -172,7 +172,8 @@ function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number
         checkValue(operation, value, body.keys[at] as string, model);
         if (body.at === undefined) continue;
         const expected = model.at(body.keys[at] as string, body.at);
-        if (!sameValue(value, expected)) fail(`a read of the past where the model has ${JSON.stringify(expected)}`, operation);
+        if (!sameValue(value, expected))
+          fail(`a historical read differs from the model, which has ${JSON.stringify(expected)}`, operation);
       }
       break;
     case "range":
@@ -193,9 +194,9 @@ function checkAnswer(operation: Operation, model: DataModel, claimed: Map<number
     case "increment": {
       const value = String(body.counter);
       operation.revision = model.firstWhere(body.key, 1, (kv) => kv.value === value);
-      if (operation.revision === undefined) fail("an increment was answered with a number that its key never had", operation);
+      if (operation.revision === undefined) fail("an increment returned a value that its key never had", operation);
       claim(operation, operation.revision, { kind: "put", key: body.key, value, cause: undefined }, model, claimed);
-      if (stepAt(body.key, operation.revision, model) !== body.by) fail("an increment has added another amount", operation);
+      if (stepAt(body.key, operation.revision, model) !== body.by) fail("an increment added the wrong amount", operation);
       break;
     }
     case "compact":
@@ -218,7 +219,7 @@ function checkTxn(
   const changed = hasChanged(answer);
   const expected = runTxn(model, prefix, changed ? revision - 1 : revision, txn);
   if (!isSame(answer, expected.answer))
-    fail(`the answer of a transaction differs from the model, which has ${JSON.stringify(expected.answer)}`, operation);
+    fail(`a transaction's response differs from the model, which has ${JSON.stringify(expected.answer)}`, operation);
   if (changed) claimTxn(operation, revision, expected.events, model, claimed);
 }
 
@@ -237,7 +238,10 @@ function claimTxn(
       return found.kind === event.kind && found.key === event.key && found.value === event.value && found.cause === event.cause;
     });
   if (!same)
-    fail(`revision ${revision} changed ${JSON.stringify(change?.events)}, and the model ${JSON.stringify(events)}`, operation);
+    fail(
+      `revision ${revision} changed ${JSON.stringify(change?.events)}, but the model expects ${JSON.stringify(events)}`,
+      operation,
+    );
   claimRevision(operation, revision, claimed);
 }
 
@@ -255,7 +259,7 @@ function checkQuery(operation: Operation, body: OperationBody & { readonly kind:
     (found.values === undefined ||
       (found.values.length === expected.values.length &&
         found.values.every((value, i) => sameValue(value, expected.values[i] as ReadValue))));
-  if (!isSame) fail(`a range as of ${asOf} where the model has ${JSON.stringify(expected)}`, operation);
+  if (!isSame) fail(`a range as of ${asOf} differs from the model, which has ${JSON.stringify(expected)}`, operation);
 }
 
 /**
@@ -318,9 +322,9 @@ function checkRange(operation: Operation, body: OperationBody & { readonly kind:
   const wanted = body.limit === 0 ? expected : expected.slice(0, body.limit);
   const values = body.values ?? [];
   const same = values.length === wanted.length && values.every((value, at) => sameValue(value, wanted[at] as ReadValue));
-  if (!same) fail(`a range holds ${JSON.stringify(values)} where the model has ${JSON.stringify(wanted)}`, operation);
+  if (!same) fail(`a range returned ${JSON.stringify(values)}, but the model has ${JSON.stringify(wanted)}`, operation);
   if (body.count !== undefined && body.count !== expected.length)
-    fail(`a range counts ${body.count} of ${expected.length}`, operation);
+    fail(`a range returned count ${body.count}, expected ${expected.length}`, operation);
 }
 
 /**
@@ -349,7 +353,7 @@ function checkEveryChangeWasAsked(operations: readonly Operation[], model: DataM
       if (claimed.get(revision) === transaction) continue;
       const { prefix, txn } = transaction.body as OperationBody & { readonly kind: "txn" };
       claimTxn(transaction, revision, runTxn(model, prefix, revision - 1, txn).events, model, claimed);
-      if (transaction.outcome === "ok") fail(`a transaction was applied at revision ${revision}, too`, transaction);
+      if (transaction.outcome === "ok") fail(`a transaction was also applied at revision ${revision}`, transaction);
       continue;
     }
     for (const event of change?.events ?? []) {
@@ -408,10 +412,10 @@ function checkUpdate(
   model: DataModel,
 ): void {
   const last = tries.at(-1);
-  if (last?.value !== value) fail(`revision ${revision} holds a try of an update that was made again`, operation);
+  if (last?.value !== value) fail(`revision ${revision} applied an update attempt that was later retried`, operation);
   const before = model.at(key, revision - 1).modRevision;
   if (before !== last.modRevision)
-    fail(`revision ${revision} updates what is of revision ${before}, and the update had seen ${last.modRevision}`, operation);
+    fail(`revision ${revision} overwrites revision ${before}, but the update had seen ${last.modRevision}`, operation);
 }
 
 /**
@@ -453,13 +457,13 @@ function checkOrder(operations: readonly Operation[], model: DataModel): void {
     // before the response arrived.
     if (revision !== undefined && model.appliedAt(revision) > operation.end)
       fail(
-        `an answer is of none of the revisions that there were by then, as of ${revisionOf(bound)} and later`,
+        `a response matches no revision from ${revisionOf(bound)} on that had been applied when it arrived`,
         ...(bound === undefined ? [] : [bound]),
         operation,
       );
     if (revision === undefined) {
       fail(
-        `an answer is older than one that came before it was asked for, as of ${revisionOf(bound)}`,
+        `a response is older than one that came before its call, at revision ${revisionOf(bound)}`,
         ...(bound === undefined ? [] : [bound]),
         operation,
       );

@@ -86,14 +86,14 @@ function mayBeStale({ kind }: RightUse): boolean {
 function findLeak(right: Right, use: RightUse, model: DataModel, { clockDrift }: RightsPromises): string | undefined {
   const written = use.value === undefined ? undefined : model.putAt(use.value);
   const isServed = use.isServed || written !== undefined;
-  if (use.isForeign) return isServed ? `a right that was never granted is served (${use.kind})` : undefined;
-  if (use.isDenied && use.end < right.revokeCalledAt) return `a right that holds is denied (${use.kind})`;
-  if ((written ?? 0) > right.lastRevision) return `revision ${written} is written with a revoked right (${use.kind})`;
-  if (use.seenRevision > right.lastRevision) return `a user sees what was written behind the revocation (${use.kind})`;
+  if (use.isForeign) return isServed ? `a call was served with a permission that was never granted (${use.kind})` : undefined;
+  if (use.isDenied && use.end < right.revokeCalledAt) return `a call was denied despite a valid permission (${use.kind})`;
+  if ((written ?? 0) > right.lastRevision) return `revision ${written} was written with a revoked permission (${use.kind})`;
+  if (use.seenRevision > right.lastRevision) return `a user saw data written after the revocation (${use.kind})`;
   const graceMs = !mayBeStale(use) ? 0 : use.isClockLost ? Infinity : STALE_MS_MAX / (1 - clockDrift);
   const lateMs = use.call - right.revokedAt;
   return isServed && lateMs > graceMs
-    ? `a right is served ${Math.round(lateMs)} ms after its revocation (${use.kind})`
+    ? `a call was served ${Math.round(lateMs)} ms after its permission was revoked (${use.kind})`
     : undefined;
 }
 
@@ -107,9 +107,9 @@ function findLateEnd(
   if (watch.kind !== "watch" || !watch.isServed) return undefined;
   const from = Math.max(right.revokedAt, watch.call);
   if (watch.end - from > (promises.watchEndsMsMax ?? Infinity))
-    return `a watch outlives its right by more than ${promises.watchEndsMsMax} ms`;
+    return `a watch outlived its permission by more than ${promises.watchEndsMsMax} ms`;
   const proof = confirmed.find(
     ({ node, call, end }) => node !== undefined && node === watch.node && call > from && end < watch.end,
   );
-  return proof && `a watch outlives its right, though its member had heard from a majority at ${proof.end}`;
+  return proof && `a watch outlived its permission, although its member had heard from a quorum at ${proof.end}`;
 }

@@ -154,7 +154,7 @@ class Run {
     const before = this.#data.get(key);
     const value = "value" in op ? (op.value as string) : before?.value;
     if (value === undefined)
-      throw new CheckFailure("transactions", `a put kept the value of ${key} as of ${this.#revision}, where there was none`);
+      throw new CheckFailure("transactions", `a put kept the value of ${key}, which did not exist at revision ${this.#revision}`);
     this.#put(key, value);
     return { kind: "put", before: op.prevKv === true ? before : undefined, revision: this.#now };
   }

@@ -55,7 +55,7 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
     );
   };
   if (watch.fromRevision === 0) {
-    if (watch.batches.length > 0) fail("batches before the registration was known");
+    if (watch.batches.length > 0) fail("received batches before the watch was registered");
     return;
   }
   // The watch has received all matching events before revision `next`.
@@ -70,7 +70,7 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
   for (const [at, batch] of watch.batches.entries()) {
     const isInitial = batch.kind === "reset" && batch.reason === "initial";
     if (isInitial !== (watch.initial && at === 0))
-      fail("the present data must come first and once, and only if the watch has asked for them", batch);
+      fail("the initial data must come first, exactly once, and only if the watch requested it", batch);
     if (batch.kind === "reset" && !isInitial && watch.onGap !== "reset") fail("a reset that nobody asked for", batch);
     if (batch.revision > model.revision) fail(`a batch has a revision that does not exist`, batch);
     if (batch.kind === "reset") {
@@ -117,7 +117,7 @@ export function checkWatch(watch: WatchRecord, model: DataModel): void {
     toldOfNext = batch.more ? told : 0;
   }
   if (watch.compactRevision !== undefined) {
-    if (watch.onGap === "reset") fail("ended with COMPACTED though a reset was asked for");
+    if (watch.onGap === "reset") fail("ended with COMPACTED although the watch requested a reset");
     if (watch.compactRevision <= next) fail(`ended with COMPACTED though ${next} was still there`);
     return;
   }

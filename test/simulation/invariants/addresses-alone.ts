@@ -19,8 +19,8 @@ export class AddressesAlone implements Invariant {
       if (next === undefined) continue;
       if (before !== undefined && hasOtherAddresses(before, next) && withoutAddresses(before) !== withoutAddresses(next)) {
         throw new CheckFailure(
-          "addresses alone",
-          `the entry ${entry.index} at ${member.name} changes addresses and more:\n  ${withoutAddresses(before)}\n  ${withoutAddresses(next)}`,
+          "address-only change",
+          `entry ${entry.index} on ${member.name} changes more than addresses:\n  ${withoutAddresses(before)}\n  ${withoutAddresses(next)}`,
         );
       }
       before = next;

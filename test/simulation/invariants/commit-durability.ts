@@ -33,7 +33,7 @@ export class CommitDurability implements Invariant {
     if (!isMajorityOfBoth(raft.configuration, holders)) {
       throw new CheckFailure(
         "commit durability",
-        `${member.name} commits index ${index} of term ${term}, which only ${[...holders].join(", ") || "nobody"} of ${JSON.stringify({ incoming: raft.configuration.incoming, outgoing: raft.configuration.outgoing })} has on disk`,
+        `${member.name} committed index ${index} of term ${term}, which is durable only on ${[...holders].join(", ") || "no member"} of ${JSON.stringify({ incoming: raft.configuration.incoming, outgoing: raft.configuration.outgoing })}`,
       );
     }
   }

@@ -17,20 +17,20 @@ export class DurableFirst implements Invariant {
       if (!isKnown) {
         throw new CheckFailure(
           "durable first",
-          `${member.name} acknowledges index ${message.index} of term ${term}; on disk is ${durable.lastIndex}`,
+          `${member.name} acknowledged index ${message.index} of term ${term}, but its last durable index is ${durable.lastIndex}`,
         );
       }
       if (durableVote.term < message.term)
         throw new CheckFailure(
           "durable first",
-          `${member.name} acknowledges in term ${message.term}; on disk is term ${durableVote.term}`,
+          `${member.name} acknowledged in term ${message.term}, but its durable term is ${durableVote.term}`,
         );
     }
     if (message.kind === "RequestVoteReply" && message.granted && !message.preVote) {
       if (durableVote.term < message.term || (durableVote.term === message.term && durableVote.votedFor !== message.to)) {
         throw new CheckFailure(
           "durable first",
-          `${member.name} tells ${message.to} of its vote in term ${message.term}; on disk is ${JSON.stringify(durableVote)}`,
+          `${member.name} granted ${message.to} its vote in term ${message.term}, but its durable vote is ${JSON.stringify(durableVote)}`,
         );
       }
     }
@@ -43,7 +43,7 @@ export class DurableFirst implements Invariant {
     if (term === undefined || durable.holds(raft.persistedIndex, term)) return;
     throw new CheckFailure(
       "durable first",
-      `${member.name} takes index ${raft.persistedIndex} of term ${term} to be on its disk, which has ${durable.lastIndex} of term ${durable.termAt(durable.lastIndex)}`,
+      `${member.name} considers index ${raft.persistedIndex} of term ${term} persisted, but its last durable entry is ${durable.lastIndex} of term ${durable.termAt(durable.lastIndex)}`,
     );
   }
 
@@ -61,7 +61,7 @@ export class DurableFirst implements Invariant {
     ) {
       throw new CheckFailure(
         "durable first",
-        `${member.name} had ${JSON.stringify(durableVote)} on disk and recovers ${JSON.stringify(foundVote)}`,
+        `${member.name} had ${JSON.stringify(durableVote)} on disk but recovered ${JSON.stringify(foundVote)}`,
       );
     }
     if (resettingTo !== undefined && log.base.lastIncludedIndex >= resettingTo) return;
@@ -69,7 +69,7 @@ export class DurableFirst implements Invariant {
       if (found.termAt(index) !== durable.termAt(index)) {
         throw new CheckFailure(
           "durable first",
-          `${member.name} had index ${index} of term ${durable.termAt(index)} on disk and recovers ${found.termAt(index) ?? "nothing"}`,
+          `${member.name} had index ${index} of term ${durable.termAt(index)} on disk but recovered ${found.termAt(index) ?? "nothing"}`,
         );
       }
     }

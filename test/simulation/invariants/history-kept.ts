@@ -59,8 +59,8 @@ export class HistoryKept implements Invariant {
     const isOld = clockMs - (this.#clocks[through + 1] ?? 0) >= rules.ms && through + 1 <= revision - rules.revisionsMin;
     if (!isOld)
       throw new CheckFailure(
-        "history kept",
-        `history through revision ${through} of ${revision} is gone, and nothing says that it may be`,
+        "history retention",
+        `history was compacted through revision ${through} of ${revision}, which no retention rule allows`,
       );
   }
 }

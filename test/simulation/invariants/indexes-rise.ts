@@ -28,19 +28,22 @@ export class IndexesRise implements Invariant {
     if (recovered.log.vote.term < told)
       throw new CheckFailure(
         "term monotonic",
-        `${member.name} comes back in term ${recovered.log.vote.term} after it promised in ${told}`,
+        `${member.name} restarted in term ${recovered.log.vote.term} after making a promise in term ${told}`,
       );
   }
 
   onRole(member: MemberView, raft: RaftView, before: { readonly term: number } | undefined): void {
     if (before !== undefined && raft.term < before.term)
-      throw new CheckFailure("term monotonic", `${member.name} goes from term ${before.term} to ${raft.term}`);
+      throw new CheckFailure("term monotonic", `${member.name} regressed from term ${before.term} to ${raft.term}`);
   }
 
   onCommit(member: MemberView, raft: RaftView, before: number): void {
     if (raft.commitIndex < before)
-      throw new CheckFailure("commit index monotonic", `${member.name} goes from ${before} to ${raft.commitIndex}`);
+      throw new CheckFailure("commit index monotonic", `${member.name} regressed from ${before} to ${raft.commitIndex}`);
     if (raft.commitIndex > raft.lastIndex)
-      throw new CheckFailure("commit index monotonic", `${member.name} commits ${raft.commitIndex} of ${raft.lastIndex}`);
+      throw new CheckFailure(
+        "commit index monotonic",
+        `${member.name} committed index ${raft.commitIndex}, beyond its last index ${raft.lastIndex}`,
+      );
   }
 }

@@ -10,7 +10,7 @@ export class LeaderAppendOnly implements Invariant {
     if (first.index <= member.log.written.lastIndex) {
       throw new CheckFailure(
         "leader append-only",
-        `${member.name} leads and replaces index ${first.index} of ${member.log.written.lastIndex}`,
+        `leader ${member.name} overwrote index ${first.index} (last index ${member.log.written.lastIndex})`,
       );
     }
   }

@@ -21,7 +21,7 @@ export class LogMatching implements Invariant {
     if (first === undefined) return;
     const { written } = member.log;
     if (first.index > written.lastIndex + 1) {
-      throw new CheckFailure("log matching", `${member.name} leaves a gap: writes ${first.index} behind ${written.lastIndex}`);
+      throw new CheckFailure("log matching", `${member.name} left a gap: wrote index ${first.index} after ${written.lastIndex}`);
     }
     let prevTerm = written.termAt(first.index - 1);
     for (const entry of write.entries) {

@@ -41,7 +41,7 @@ export class TermList {
   /** Removes the entry at `from` and all that follow. */
   truncate(from: number): void {
     const kept = from - this.baseIndex - 1;
-    if (kept < 0) throw new RangeError(`index ${from} lies before the base ${this.baseIndex}`);
+    if (kept < 0) throw new RangeError(`index ${from} precedes the base ${this.baseIndex}`);
     if (kept < this.#terms.length) this.#terms.length = kept;
   }
 

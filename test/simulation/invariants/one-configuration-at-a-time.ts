@@ -22,7 +22,7 @@ export class OneConfigurationAtATime implements Invariant {
         if (raft?.role === "leader" && raft.term === entry.term && before.index > raft.commitIndex) {
           throw new CheckFailure(
             "one configuration at a time",
-            `${member.name} appends one at ${entry.index} while that at ${before.index} is not committed (${raft.commitIndex})`,
+            `${member.name} appended a configuration at ${entry.index} while the one at ${before.index} is uncommitted (commit index ${raft.commitIndex})`,
           );
         }
         if (!mayFollow(before.configuration, configuration)) {

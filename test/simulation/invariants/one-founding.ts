@@ -34,21 +34,25 @@ export class OneFounding implements Invariant {
     if (joinedIndex !== undefined) {
       // A member that joined participates under the bootstrap of the members that admitted it.
       const [theirs] = this.#active.values();
-      if (theirs === undefined) throw new CheckFailure("one founding", `${member.name} has joined, and nobody is active`);
+      if (theirs === undefined) throw new CheckFailure("single bootstrap", `${member.name} joined while no member is active`);
       if (joinedIndex > this.#commitIndex)
         throw new CheckFailure(
-          "one founding",
-          `${member.name} has joined by entry ${joinedIndex}, committed is ${this.#commitIndex}`,
+          "single bootstrap",
+          `${member.name} joined at entry ${joinedIndex}, but the commit index is ${this.#commitIndex}`,
         );
       if (!theirs.startsWith(clusterId))
-        throw new CheckFailure("one founding", `${member.name} has joined ${clusterId}, others are of ${theirs}`);
+        throw new CheckFailure(
+          "single bootstrap",
+          `${member.name} joined ${clusterId}, but the other members belong to ${theirs}`,
+        );
       this.#active.set(member.id, theirs);
       return;
     }
     const { members } = founding.configuration;
     const disks = disksOf(founding.configuration);
     const named = this.#disks.get(clusterId) ?? disks;
-    if (named !== disks) throw new CheckFailure("one founding", `the id ${clusterId} was given to ${named}, and to ${disks}`);
+    if (named !== disks)
+      throw new CheckFailure("single bootstrap", `cluster ID ${clusterId} was assigned to both ${named} and ${disks}`);
     this.#disks.set(clusterId, disks);
     const name = `${clusterId} of ${disks}`;
     const holders = this.#holders.get(name) ?? new Set<string>();
@@ -58,12 +62,15 @@ export class OneFounding implements Invariant {
     const missing = members.filter(({ id }) => !holders.has(id));
     if (missing.length > 0)
       throw new CheckFailure(
-        "one founding",
-        `${member.name} is active, and the founding was never on the disk of ${missing[0]?.name}`,
+        "single bootstrap",
+        `${member.name} is active, but the bootstrap never reached the disk of ${missing[0]?.name}`,
       );
     for (const [other, theirs] of this.#active) {
       if (other !== member.id && theirs !== name)
-        throw new CheckFailure("one founding", `${member.name} is active by ${name}, and ${other} by ${theirs}`);
+        throw new CheckFailure(
+          "single bootstrap",
+          `${member.name} is active under bootstrap ${name}, but ${other} under ${theirs}`,
+        );
     }
     this.#active.set(member.id, name);
     this.#begins.set(member.id, { index: founding.lastIncludedIndex, disks });
@@ -79,23 +86,26 @@ export class OneFounding implements Invariant {
 
   onSend(member: MemberView, message: Message): void {
     if (!this.#active.has(member.id))
-      throw new CheckFailure("one founding", `${member.name} says ${message.kind} and is not active`);
+      throw new CheckFailure("single bootstrap", `${member.name} sent ${message.kind} while inactive`);
   }
 
   onRole(member: MemberView, raft: RaftView): void {
     const founding = this.#active.get(member.id);
-    if (founding === undefined) throw new CheckFailure("one founding", `${member.name} takes part and is not active`);
+    if (founding === undefined) throw new CheckFailure("single bootstrap", `${member.name} participates in Raft while inactive`);
     const begins = this.#begins.get(member.id);
     const disks = disksOf(raft.configuration);
     if (begins?.index === raft.lastIndex && begins.disks !== disks)
       throw new CheckFailure(
-        "one founding",
-        `the log of ${member.name} begins with ${disks}, and its founding with ${begins.disks}`,
+        "single bootstrap",
+        `the log of ${member.name} starts with ${disks}, but its bootstrap lists ${begins.disks}`,
       );
     if (raft.role !== "leader") return;
     this.#led ??= founding;
     if (this.#led !== founding)
-      throw new CheckFailure("one founding", `term ${raft.term} is led under ${founding}, others under ${this.#led}`);
+      throw new CheckFailure(
+        "single bootstrap",
+        `the leader of term ${raft.term} has bootstrap ${founding}, but earlier leaders had ${this.#led}`,
+      );
   }
 }
 

@@ -61,7 +61,7 @@ export class ReplicasEqual implements Invariant {
         if (events.length === 0) fail(`revision ${revision} changes nothing`);
         this.#model.apply(change);
       } else if (!sameEvents(known.events, events)) {
-        fail(`revision ${revision} is ${JSON.stringify(events)}, elsewhere ${JSON.stringify(known.events)}`);
+        fail(`revision ${revision} is ${JSON.stringify(events)}, but another member has ${JSON.stringify(known.events)}`);
       }
     }
     this.#seen.set(machine, machine.revision);

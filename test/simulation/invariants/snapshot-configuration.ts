@@ -20,7 +20,7 @@ export class SnapshotConfiguration implements Invariant {
     if (found !== expected)
       throw new CheckFailure(
         "snapshot configuration",
-        `${member.name} makes a snapshot of index ${index} with ${found}, in force there is ${expected}`,
+        `${member.name} took a snapshot at index ${index} with configuration ${found}, expected ${expected}`,
       );
   }
 }

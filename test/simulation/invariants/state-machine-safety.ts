@@ -24,7 +24,7 @@ export class StateMachineSafety implements Invariant {
       if (other !== undefined && other !== term) {
         throw new CheckFailure(
           "state machine safety",
-          `${member.name} commits index ${index} of term ${term}, another committed it of term ${other}`,
+          `${member.name} committed index ${index} with term ${term}, but another member committed it with term ${other}`,
         );
       }
       if (other === undefined && (committed.firstIndex === 0 || index === committed.lastIndex + 1)) committed.add(index, term);

@@ -83,7 +83,7 @@ export async function buildEdited(
         },
       ],
     });
-    for (const edit of left) throw new Error(`${edit.file} is no part of ${source}, or not there`);
+    for (const edit of left) throw new Error(`${edit.file} does not exist or is not imported by ${source}`);
     return { file, close };
   } catch (error) {
     await close();
@@ -94,6 +94,7 @@ export async function buildEdited(
 /** Applies the replacement. Throws unless the text occurs exactly once. */
 export function replaceOnce(contents: string, { file, find, replace }: Edit): string {
   const parts = contents.split(find);
-  if (parts.length !== 2) throw new Error(`${file} holds ${parts.length - 1} times what the canary looks for: ${find}`);
+  if (parts.length !== 2)
+    throw new Error(`the mutant's target text occurs ${parts.length - 1} times in ${file}, expected once: ${find}`);
   return parts.join(replace);
 }

@@ -21,7 +21,7 @@ export const RIGHTS_CANARIES: readonly RightsCanary[] = [
     seedsMax: 2,
   },
   {
-    name: "a watch outlives its right",
+    name: "a watch outlives its permission",
     edits: [gate("if (!HARMLESS.has(change.kind)) this.#noteChange();", "")],
     profile: CALM_RIGHTS,
     seedsMax: 2,

@@ -36,7 +36,7 @@ export function checkAccounts(model: DataModel, total: number): void {
       if (key.startsWith(COUNTERS)) {
         const before = counted.get(key) ?? 0;
         if (amountOf(value) !== before + 1)
-          throw new CheckFailure("counters", `revision ${revision} counts ${key} from ${before} to ${value}`);
+          throw new CheckFailure("counters", `revision ${revision} changed ${key} from ${before} to ${value}, not by one`);
         counted.set(key, before + 1);
       }
       if (!key.startsWith(ACCOUNTS)) continue;
@@ -46,7 +46,8 @@ export function checkAccounts(model: DataModel, total: number): void {
     }
     if (!isTouched) continue;
     const sum = [...held.values()].reduce((one, other) => one + other, 0);
-    if (sum !== total) throw new CheckFailure("accounts", `they hold ${sum} of ${total} at revision ${revision}`);
+    if (sum !== total)
+      throw new CheckFailure("accounts", `the accounts sum to ${sum} instead of ${total} at revision ${revision}`);
   }
 }
 

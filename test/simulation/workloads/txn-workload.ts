@@ -315,7 +315,7 @@ export class TxnWorkload {
       body.found = { values, more, count };
       this.#checkSum(prefix, body.wish, values, revision);
       if (at !== undefined && revision !== at)
-        throw new CheckFailure("past", `a range as of ${at} says that it is as of ${revision}`);
+        throw new CheckFailure("past", `a range at revision ${at} reported revision ${revision}`);
       return at === undefined ? revision : undefined;
     });
   }
@@ -339,7 +339,7 @@ export class TxnWorkload {
     if (sum !== undefined && sum !== this.total)
       throw new CheckFailure(
         "accounts",
-        `they hold ${sum} of ${this.total} as of revision ${revision}: ${JSON.stringify(values)}`,
+        `the accounts sum to ${sum} instead of ${this.total} at revision ${revision}: ${JSON.stringify(values)}`,
       );
   }
 }

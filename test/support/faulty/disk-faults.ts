@@ -27,7 +27,7 @@ function fault(order: string): readonly [kind: string, ms: number] {
   }
 }
 
-const failure = (code: string): Error => Object.assign(new Error(`${code}: the test has ordered this`), { code });
+const failure = (code: string): Error => Object.assign(new Error(`${code}: injected by the test`), { code });
 
 function crash(): never {
   throw failure("CRASH");

@@ -76,7 +76,7 @@ class Comparison {
     this.verdicts[expected]++;
     if (real === expected) return;
     const facts = inspect({ caller: simple, wishes, accounts: this.#machine.accounts.copy() }, { depth: 4 });
-    throw new Error(`${real === "allowed" ? "a leak" : "a wrong refusal"}: ${real} instead of ${expected}\n${facts}`);
+    throw new Error(`${real === "allowed" ? "a leak" : "a spurious denial"}: ${real} instead of ${expected}\n${facts}`);
   }
 
   /**

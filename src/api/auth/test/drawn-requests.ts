@@ -190,7 +190,7 @@ export class RequestDraw {
     const reader = new CommandReader();
     reader.open(commands, FEATURE_LEVEL);
     const fault = reader.next();
-    if (fault !== undefined) throw new Error(`a drawn command cannot be read: ${fault}`);
+    if (fault !== undefined) throw new Error(`failed to decode a generated command: ${fault}`);
     return needsOfCommand(reader);
   }
 

@@ -37,13 +37,13 @@ export class ChangeReader implements AsyncIterable<ViewChange> {
   }
 
   [Symbol.asyncIterator](): AsyncIterator<ViewChange> {
-    if (this.#isIterated) throw invalidArgument("changes", "they may be iterated once");
+    if (this.#isIterated) throw invalidArgument("changes", "can be iterated only once");
     this.#isIterated = true;
     return closingIterator(this.#changes(), () => this.close());
   }
 
   close(): void {
-    this.ending.end(() => closedError("the loop"));
+    this.ending.end(() => closedError("iterator"));
   }
 
   async *#changes(): AsyncGenerator<ViewChange, void> {

@@ -32,7 +32,7 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
   constructor(client: Client, scope: Scope, name: string, options: CollectionOptions<In, Out>) {
     this.name = checkText(name, "name");
     if (options === undefined || "~standard" in Object(options))
-      throw invalidArgument("options", "it must be an object such as { schema }");
+      throw invalidArgument("options", "must be an object such as { schema }");
     checkOptions(options, KNOWN, "options");
     this.#client = client;
     this.#scope = scope;
@@ -61,7 +61,7 @@ export class DocumentCollection<In, Out> implements Collection<In, Out> {
   }
 
   async update(...[id, change, options]: Parameters<Collection<In, Out>["update"]>): Promise<Item<Out> | undefined> {
-    if (typeof change !== "function") throw invalidArgument("change", `it must be a function, not ${describeValue(change)}`);
+    if (typeof change !== "function") throw invalidArgument("change", `must be a function, got ${describeValue(change)}`);
     const key = this.key(id);
     let before: KeyValue | undefined;
     let value!: Out;

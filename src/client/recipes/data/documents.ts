@@ -28,9 +28,9 @@ export class Documents<In, Out> {
 
   constructor({ schema, codec = JSON_CODEC }: CollectionOptions<In, Out>, prefix: KeyPrefix) {
     if (typeof schema?.["~standard"]?.validate !== "function")
-      throw invalidArgument("schema", "it must be a Standard Schema, such as those of zod, valibot and arktype");
+      throw invalidArgument("schema", "must be a Standard Schema, such as one from zod, valibot or arktype");
     if (typeof codec?.encode !== "function" || typeof codec.decode !== "function")
-      throw invalidArgument("codec", "it must have the functions encode and decode");
+      throw invalidArgument("codec", "must have encode and decode functions");
     this.#schema = schema;
     this.#codec = codec;
     this.#prefix = prefix;
@@ -49,7 +49,10 @@ export class Documents<In, Out> {
     let stored = await this.#readBack(output.value);
     if ("issues" in stored || !isSameDocument(stored.value, output.value)) stored = await this.#readBack(input);
     if (!("issues" in stored)) return stored;
-    const issues = stored.issues.map((issue) => ({ ...issue, message: `it cannot be stored and read back: ${issue.message}` }));
+    const issues = stored.issues.map((issue) => ({
+      ...issue,
+      message: `document does not survive encoding and decoding: ${issue.message}`,
+    }));
     throw invalidValue(key, issues);
   }
 
@@ -78,7 +81,7 @@ export class Documents<In, Out> {
   async read(kv: KeyValue): Promise<ReadDocument<Out>> {
     const { keyBytes, createRevision, modRevision, version } = kv;
     const id = this.#idOf(keyBytes);
-    if (decodeText(keyBytes) === undefined) return { id, issues: [{ message: "the id is not UTF-8" }] };
+    if (decodeText(keyBytes) === undefined) return { id, issues: [{ message: "ID is not valid UTF-8" }] };
     const verdict = await this.#judge(() => this.#codec.decode(kv.value));
     return "issues" in verdict ? { id, ...verdict } : { id, ...verdict, createRevision, modRevision, version };
   }
@@ -118,7 +121,7 @@ export class Documents<In, Out> {
     let bytes = new Uint8Array(0);
     const verdict = await this.#judge(() => {
       const encoded = this.#codec.encode(document);
-      if (!types.isUint8Array(encoded)) throw invalidArgument("codec", "encode must return bytes");
+      if (!types.isUint8Array(encoded)) throw invalidArgument("codec", "encode must return a Uint8Array");
       // A codec may reuse its buffer for the next document.
       bytes = new Uint8Array(encoded);
       return this.#codec.decode(bytes);

@@ -77,13 +77,13 @@ export class FollowedRange {
   }
 
   async at(revision: Revision, options: CallOptions = {}): Promise<void> {
-    if (revision === undefined) throw invalidArgument("revision", "it is undefined");
+    if (revision === undefined) throw invalidArgument("revision", "is required");
     checkNumber(revision, "revision", { min: 0 });
     checkCall(options);
     if (this.revision >= revision) return;
     this.#admit();
     const { signal, timeoutMs = this.#scope.host.timeoutMs } = options;
-    const late = `the view did not reach revision ${revision} within ${timeoutMs} ms`;
+    const late = `view did not reach revision ${revision} within ${timeoutMs} ms`;
     const timedOut = (): EngineError => new EngineError("TIMEOUT", late, { timeoutMs, waitedFor: "quorum" });
     const wait = new Ending();
     const undos = [
@@ -121,7 +121,7 @@ export class FollowedRange {
   }
 
   close(): Promise<void> {
-    this.#end(() => closedError("the view"));
+    this.#end(() => closedError("view"));
     return this.#watch?.close() ?? Promise.resolve();
   }
 
@@ -135,7 +135,7 @@ export class FollowedRange {
   #admit(): void {
     if (this.#readers.size + this.#waiters.size < READERS_MAX) return;
     const details = { limit: "viewReaders", max: READERS_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-    throw new EngineError("OVERLOADED", `${READERS_MAX} callers wait for this view already`, details);
+    throw new EngineError("OVERLOADED", `too many callers are waiting on this view (limit ${READERS_MAX})`, details);
   }
 
   async #follow(target: Target, prepare: Prepare | undefined): Promise<void> {

@@ -40,7 +40,7 @@ export class KeyPrefix {
 
   /** Returns a copy with prefixed keys. Malformed parts are passed through for the client to reject. */
   txn(txn: Txn, depth = 1): Txn {
-    if (depth > DEPTH_MAX) throw invalidArgument("txn", "transactions are nested too deep");
+    if (depth > DEPTH_MAX) throw invalidArgument("txn", "transactions are nested too deeply");
     if (typeof txn !== "object" || txn === null) return txn;
     const map = (list: unknown): unknown => (Array.isArray(list) ? list.map((part) => this.#part(part, depth)) : list);
     return { ...txn, compare: map(txn.compare), success: map(txn.success), failure: map(txn.failure) } as Txn;
@@ -112,5 +112,5 @@ export class KeyPrefix {
 /** Returns `text`, or throws INVALID_ARGUMENT unless it is a non-empty string. */
 export function checkText(text: string, argument: string): string {
   if (typeof text === "string" && text !== "") return text;
-  throw invalidArgument(argument, `it must be text that is not empty, not ${describeValue(text)}`);
+  throw invalidArgument(argument, `must be a non-empty string, got ${describeValue(text)}`);
 }

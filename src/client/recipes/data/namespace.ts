@@ -42,7 +42,7 @@ export interface Namespace extends Recipes {}
 type Stream<T> = AsyncIterable<T> & AsyncDisposable & Pick<Watch, "ready" | "close">;
 
 function denied(): EngineError {
-  return new EngineError("PERMISSION_DENIED", "a namespace has no calls that concern the whole cluster", { access: "admin" });
+  return new EngineError("PERMISSION_DENIED", "cluster-wide calls are not available in a namespace", { access: "admin" });
 }
 
 const refuse = (): Promise<never> => Promise.reject(denied());
@@ -112,7 +112,7 @@ export class Namespace implements Client {
   }
 
   get #parent(): Client {
-    if (this.#ending.isOver()) throw closedError("the namespace");
+    if (this.#ending.isOver()) throw closedError("namespace");
     return this.#parentClient;
   }
 
@@ -178,7 +178,7 @@ export class Namespace implements Client {
   watchMembers(options: Pick<CallOptions, "signal"> = {}): AsyncIterable<Members> {
     const ending = this.#endingOfStream(followSignal(options));
     const members = this.#parent.watchMembers({ signal: ending.signal });
-    const close = (): void => ending.end(() => closedError("the stream"));
+    const close = (): void => ending.end(() => closedError("stream"));
     return {
       [Symbol.asyncIterator]: () =>
         closingIterator(
@@ -191,7 +191,7 @@ export class Namespace implements Client {
   async close(): Promise<void> {
     const recipesClosed = this.#scope.close();
     if (!this.#scope.isEmpty) await recipesClosed;
-    this.#ending.end(() => closedError("the namespace"));
+    this.#ending.end(() => closedError("namespace"));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -215,12 +215,12 @@ export class Namespace implements Client {
       if (isCutOff) source.close().catch(() => {}); // Never rejects.
     });
     const close = (): Promise<void> => {
-      ending.end(() => closedError("the stream"));
+      ending.end(() => closedError("stream"));
       return source.close();
     };
     const finish = (): void => {
-      ending.end(() => closedError("the stream"));
-      if (isCutOff) throw closedError("the namespace");
+      ending.end(() => closedError("stream"));
+      if (isCutOff) throw closedError("namespace");
     };
     return {
       ready: () => source.ready(),
@@ -263,7 +263,7 @@ function confinedLeases(leases: () => Leases, prefix: KeyPrefix): Leases {
     revoke: async (id, options) => {
       const lease = await leases().get(id, { ...options, keys: true });
       if (lease?.keys.some((key) => !prefix.covers(key)) === true)
-        throw new EngineError("PERMISSION_DENIED", `lease ${id} has keys outside of the namespace`, { access: "write" });
+        throw new EngineError("PERMISSION_DENIED", `lease ${id} has keys outside the namespace`, { access: "write" });
       await leases().revoke(id, options);
     },
   };

@@ -22,7 +22,7 @@ export class AmbiguousUpdate extends Error {
     const advice = "make the schema keep unknown fields, or replace the whole document with put()";
     this.issue = {
       path,
-      message: `the update could erase stored fields that the schema does not know, because ${reason}: ${advice}`,
+      message: `update could erase stored fields that are unknown to the schema, because ${reason}: ${advice}`,
     };
   }
 }
@@ -158,7 +158,7 @@ class Merger {
   checkMoves(): void {
     for (const [text, path] of this.#displaced)
       if (text !== "{}" && this.#arrived.has(text))
-        throw new AmbiguousUpdate(path, "this object has such fields and seems to have moved");
+        throw new AmbiguousUpdate(path, "this object has unknown fields and appears to have moved");
   }
 
   /** Adds the unknown fields back to a subtree that the update left unchanged. */
@@ -184,7 +184,7 @@ class Merger {
     let hasNewElement = false;
     const merged = updated.map((element) => {
       const text = this.#textOf(element);
-      if (!isAppend && mixed.has(text)) throw new AmbiguousUpdate(path, "elements of this array differ only in such fields");
+      if (!isAppend && mixed.has(text)) throw new AmbiguousUpdate(path, "elements of this array differ only in unknown fields");
       const candidates = byContent.get(text) ?? [];
       while (candidates.length > 0) {
         const old = candidates.pop()!;
@@ -196,7 +196,7 @@ class Merger {
     });
     for (const old of unmatched) {
       if (hasNewElement && old.stored !== old.known)
-        throw new AmbiguousUpdate(path, "an element of this array that has such fields was changed or replaced");
+        throw new AmbiguousUpdate(path, "an array element with unknown fields was changed or replaced");
       this.#onRemoved(old, path);
     }
     return merged;

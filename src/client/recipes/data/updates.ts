@@ -46,11 +46,11 @@ export class Updates {
   }
 
   async update(key: Key, change: Change, options: PutOptions = {}): Promise<PutResult | undefined> {
-    if (typeof change !== "function") throw invalidArgument("change", `it must be a function, not ${describeValue(change)}`);
+    if (typeof change !== "function") throw invalidArgument("change", `must be a function, got ${describeValue(change)}`);
     const checked = checkUpdate(options);
     if (this.#count >= UPDATES_MAX) {
       const details = { limit: "updates", max: UPDATES_MAX, retryAfterMs: RETRY_AFTER_QUEUE_MS };
-      throw new EngineError("OVERLOADED", `${UPDATES_MAX} updates are waiting already`, details);
+      throw new EngineError("OVERLOADED", `too many pending updates (limit ${UPDATES_MAX})`, details);
     }
     // Copy the key, because the caller may mutate it while this call waits.
     const keyBytes = new Uint8Array(toKey(key));
@@ -191,7 +191,7 @@ class QueuedUpdate {
 
   #timedOut(): EngineError {
     const details = { timeoutMs: this.#timeoutMs, waitedFor: "queue" } as const;
-    return new EngineError("TIMEOUT", `the key was not updated within ${this.#timeoutMs} ms: nothing was changed`, details);
+    return new EngineError("TIMEOUT", `update timed out after ${this.#timeoutMs} ms; the key was not changed`, details);
   }
 }
 

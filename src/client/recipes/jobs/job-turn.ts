@@ -87,7 +87,7 @@ export class JobTurn {
       return false;
     } finally {
       // Background work left by the function must not outlive the lock.
-      ending.end(() => closedError("this run of the job"));
+      ending.end(() => closedError("job run"));
       undoEnding();
     }
   }

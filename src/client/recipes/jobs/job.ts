@@ -72,7 +72,7 @@ export class Job implements Singleton {
     const waiting = new Ending();
     const undoAbort = waiting.endOnAbort(signal);
     const undoTimer = waiting.endAfter(this.#scope.host.clock, timeoutMs, () => {
-      const message = `the job ${this.name} has not stopped within ${timeoutMs} ms`;
+      const message = `job ${this.name} did not stop within ${timeoutMs} ms`;
       return new EngineError("TIMEOUT", message, { timeoutMs, waitedFor: "lock" });
     });
     await waiting.race(this.#done).finally(undoAbort).finally(undoTimer);
@@ -83,7 +83,7 @@ export class Job implements Singleton {
   }
 
   #stop(): void {
-    this.#closing.end(() => closedError(`the job ${this.name}`));
+    this.#closing.end(() => closedError(`job ${this.name}`));
   }
 
   async #live(): Promise<void> {
@@ -142,7 +142,7 @@ export class Job implements Singleton {
 
   #report(error: unknown): void {
     const onError = this.#onError;
-    const warn = (thrown: unknown): void => warnOf(`the job ${this.name} has failed`, thrown);
+    const warn = (thrown: unknown): void => warnOf(`job ${this.name} failed`, thrown);
     if (onError === undefined) warn(error);
     else callBack(() => onError(error), warn);
   }

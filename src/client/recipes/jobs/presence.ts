@@ -69,7 +69,7 @@ class KeptPresence implements Presence {
 
   get key(): string {
     const text = decodeText(this.#key);
-    if (text === undefined) throw invalidArgument("key", "it is not UTF-8");
+    if (text === undefined) throw invalidArgument("key", "not valid UTF-8");
     return text;
   }
 
@@ -95,7 +95,7 @@ class KeptPresence implements Presence {
   }
 
   async close(): Promise<void> {
-    this.#closing.end(() => closedError("the presence"));
+    this.#closing.end(() => closedError("presence key"));
     await this.#lease.close();
     this.#scope.forget(this);
   }
@@ -166,6 +166,6 @@ class KeptPresence implements Presence {
   }
 
   #warn(error: unknown): void {
-    warnOf(`the registered key ${Buffer.from(this.#key).toString()} cannot be put again`, error);
+    warnOf(`failed to restore registered key ${Buffer.from(this.#key).toString()}`, error);
   }
 }

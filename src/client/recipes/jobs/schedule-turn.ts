@@ -157,8 +157,8 @@ export class ScheduleTurn {
       const aheadMs = this.#record.marks.claimed - now;
       if (aheadMs > AHEAD_MS_MAX && !hasTold) {
         hasTold = true;
-        const reason = `the last tick is ${aheadMs} ms ahead of this machine's clock, so a clock is or was wrong`;
-        this.#turn.report(new EngineError("REFUSED", `the schedule waits: ${reason}`, { reason }));
+        const reason = `the last occurrence is ${aheadMs} ms ahead of the local clock, so a clock is or was wrong`;
+        this.#turn.report(new EngineError("REFUSED", `schedule is stalled: ${reason}`, { reason }));
       }
       await this.#turn.ending.sleep(this.#clock, Math.min(WALL_LOOK_MS, tick - now));
     }

@@ -100,7 +100,7 @@ test("an occurrence whose claim is in flight when its job closes runs on the nex
   await sim.wait(jobs[0]!.close());
   await sim.advance(1_000);
   assert.deepEqual(told, ["03-01T03:00:00 n2"]);
-  assert.equal((await sim.wait(sim.engines[0].get("job/last-tick")))?.version, 5, "it was claimed and given back");
+  assert.equal((await sim.wait(sim.engines[0].get("job/last-tick")))?.version, 5, "it was claimed and then released");
 });
 
 test("an occurrence whose claim response arrives too late still runs once", async (context) => {

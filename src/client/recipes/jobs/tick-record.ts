@@ -122,6 +122,6 @@ function recordOf({ key, value }: KeyValue): StoredRecord {
   const record = (decodeJson(value) ?? {}) as StoredRecord;
   const { claimed, confirmed } = record;
   if (Number.isSafeInteger(claimed) && Number.isSafeInteger(confirmed) && confirmed <= claimed) return record;
-  const details = { what: key, found: "another value", supported: "the record of a schedule" };
-  throw new EngineError("INCOMPATIBLE", `the key ${key} is not the record of a schedule: delete it, or rename the job`, details);
+  const details = { what: key, found: "an unrelated value", supported: "a schedule record" };
+  throw new EngineError("INCOMPATIBLE", `key ${key} is not a schedule record; delete it or rename the job`, details);
 }

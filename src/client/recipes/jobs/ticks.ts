@@ -34,8 +34,8 @@ export type Timetable = Pick<ScheduleOptions, "cron" | "everyMs" | "timeZone">;
 /** Throws INVALID_ARGUMENT. */
 export function ticksOf({ cron, everyMs, timeZone }: Timetable): NextTick {
   if (cron !== undefined && everyMs === undefined) return cronTicks(cron, timeZone);
-  if (cron !== undefined || everyMs === undefined) throw invalidArgument("options", "a schedule has either cron or everyMs");
-  if (timeZone !== undefined) throw invalidArgument("timeZone", "it applies to cron, not to everyMs");
+  if (cron !== undefined || everyMs === undefined) throw invalidArgument("options", "must have exactly one of cron and everyMs");
+  if (timeZone !== undefined) throw invalidArgument("timeZone", "applies only to cron, not to everyMs");
   checkNumber(everyMs, "everyMs", { min: EVERY_MS_MIN, max: EVERY_MS_MAX });
   return (after) => (Math.floor(after / everyMs) + 1) * everyMs;
 }
@@ -92,8 +92,8 @@ function localTimesOf(expression: string): LocalTimes {
     // sloppyRanges allows a start with a step, such as 5/15, as in Quartz and Kubernetes.
     const syntax = { mode: "5-or-6-parts", sloppyRanges: true } as const;
     const cron = new croner.Cron(expression, { ...syntax, utcOffset: 0 });
-    if (cron.getOnce() !== null) throw new Error("it is a date");
-    if (cron.nextRun(dateOf(0)) === null) throw new Error("no day matches it");
+    if (cron.getOnce() !== null) throw new Error("dates are not supported");
+    if (cron.nextRun(dateOf(0)) === null) throw new Error("it never matches");
     const { hour } = new croner.CronPattern(expression, undefined, syntax);
     const hasPeriodicMinutes = /[*/]/.test(expression.trim().split(/\s+/).at(-5) ?? "");
     return {
@@ -102,7 +102,10 @@ function localTimesOf(expression: string): LocalTimes {
         hasPeriodicMinutes || [-HOUR_MS, HOUR_MS].every((step) => hour[dateOf(local + step).getUTCHours()] === 1),
     };
   } catch (error) {
-    throw invalidArgument("cron", `${describeValue(expression)} is no expression like "0 3 * * *": ${messageOf(error)}`);
+    throw invalidArgument(
+      "cron",
+      `${describeValue(expression)} is not a valid cron expression such as "0 3 * * *": ${messageOf(error)}`,
+    );
   }
 }
 
@@ -111,7 +114,7 @@ function offsetsOf(timeZone: string): OffsetAt {
   try {
     format = new Intl.DateTimeFormat("en-US", { timeZone, timeZoneName: "longOffset" });
   } catch {
-    throw invalidArgument("timeZone", `it must be a name like "Europe/Berlin", not ${describeValue(timeZone)}`);
+    throw invalidArgument("timeZone", `must be an IANA time zone such as "Europe/Berlin", got ${describeValue(timeZone)}`);
   }
   return (instant) => {
     const [, sign = "+", hours = 0, minutes = 0] = /GMT(.)(\d\d):(\d\d)/.exec(format.format(instant)) ?? [];

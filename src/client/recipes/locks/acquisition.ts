@@ -132,9 +132,9 @@ export class Acquisition {
   #timeoutError(waitedFor: "quorum" | "lock", holder?: string): EngineError {
     const { what, name } = this.#request;
     const { timeoutMs } = this.#patience;
-    const why = waitedFor === "quorum" ? "the cluster did not answer in time" : `it was held by ${holder ?? "another"}`;
+    const why = waitedFor === "quorum" ? "the cluster did not respond in time" : `held by ${holder ?? "another client"}`;
     const details = { timeoutMs, waitedFor, ...(holder === undefined ? {} : { holder }) };
-    return new EngineError("TIMEOUT", `waited ${timeoutMs} ms for the ${what} ${name}: ${why}`, details);
+    return new EngineError("TIMEOUT", `timed out after ${timeoutMs} ms waiting for ${what} ${name}: ${why}`, details);
   }
 }
 

@@ -11,9 +11,9 @@ import type { Scope } from "../scope.ts";
 import { departedBy, keyOfCandidate } from "./candidates.ts";
 import type { LockRequest } from "./lock-request.ts";
 
-export const KEY_GONE = "its key was deleted or replaced, or its lease has ended";
-const LEASE_GONE = "its lease was not renewed in time, or has ended";
-const RELEASED = "it was released by its holder";
+export const KEY_GONE = "its key was deleted or overwritten, or its lease expired or was revoked";
+const LEASE_GONE = "its lease was not renewed in time or was revoked";
+const RELEASED = "released by its holder";
 
 export class Candidate {
   readonly request: LockRequest;
@@ -50,7 +50,7 @@ export class Candidate {
     const watch = this.#client.watch(this.key, { fromRevision: revision + 1, onGap: "reset", progressMs: 0 });
     this.ending.read(watch, isGone).then(
       () => this.lose(KEY_GONE),
-      (error: unknown) => this.lose(`its key cannot be watched: ${messageOf(error)}`),
+      (error: unknown) => this.lose(`failed to watch its key: ${messageOf(error)}`),
     );
     this.#heldUntil = this.#clock.now() + heldMsMax;
     this.ending.onEnd(this.limit(heldMsMax));
@@ -64,7 +64,7 @@ export class Candidate {
   }
 
   onHeldTooLong(): void {
-    this.lose("it was held for longer than heldMsMax");
+    this.lose("held for longer than heldMsMax");
     this.close().catch(() => {}); // Never rejects.
   }
 
@@ -134,6 +134,6 @@ export class Candidate {
 
   #lostError(reason: string): EngineError {
     const { what, name } = this.request;
-    return new EngineError("LOST", `the ${what} ${name} is lost: ${reason}`, { what, name, token: this.token });
+    return new EngineError("LOST", `${what} ${name} was lost: ${reason}`, { what, name, token: this.token });
   }
 }

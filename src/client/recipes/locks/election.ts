@@ -54,7 +54,7 @@ export class NamedElection implements Election {
       next: () => leaders.next(),
       return: () => {
         // The generator would otherwise wait for the next change before returning.
-        ending.end(() => closedError("the observer"));
+        ending.end(() => closedError("observer"));
         return leaders.return();
       },
       [Symbol.asyncIterator]() {
@@ -65,7 +65,7 @@ export class NamedElection implements Election {
 
   async *#leaders(ending: Ending, signal: AbortSignal | undefined): AsyncGenerator<KeyValue | undefined, void> {
     const { client, host } = this.#scope;
-    const owned = { close: async (): Promise<void> => ending.end(() => closedError("the observer")) };
+    const owned = { close: async (): Promise<void> => ending.end(() => closedError("observer")) };
     this.#scope.own(owned);
     ending.onEnd(ending.endOnAbort(signal));
     ending.onEnd(() => this.#scope.forget(owned));

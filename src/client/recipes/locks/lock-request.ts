@@ -33,9 +33,9 @@ export function toLockRequest(name: string, options: HoldingOptions): LockReques
 /** Requires a non-empty string. */
 export function checkWords(text: unknown, argument: string): void {
   if (typeof text !== "string" || text === "")
-    throw invalidArgument(argument, `it must be text that is not empty, not ${describeValue(text)}`);
+    throw invalidArgument(argument, `must be a non-empty string, got ${describeValue(text)}`);
 }
 
 export function checkCallback(callback: unknown, argument: string): void {
-  if (typeof callback !== "function") throw invalidArgument(argument, `it must be a function, not ${describeValue(callback)}`);
+  if (typeof callback !== "function") throw invalidArgument(argument, `must be a function, got ${describeValue(callback)}`);
 }

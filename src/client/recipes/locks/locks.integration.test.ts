@@ -124,7 +124,7 @@ test("etcd3 158 and 176: an election has one leader after a full cluster outage"
     signals.map(({ aborted }) => aborted),
     [true, false],
   );
-  assert.equal(await sim.wait(sim.engines[0].count({ prefix: "e/" })), 2, "the third candidate has queued again");
+  assert.equal(await sim.wait(sim.engines[0].count({ prefix: "e/" })), 2, "the third candidate has requeued");
 });
 
 test("bull 1416: a paused or suspended holder detects it before any timer fires", async (context) => {

@@ -74,7 +74,7 @@ export async function acquire(
   let holder: Candidate | undefined;
   const owned = {
     close: async (): Promise<void> => {
-      acquisition.ending.end(() => closedError("the client"));
+      acquisition.ending.end(() => closedError("client"));
       holder?.lose("its client was closed");
       if (holder !== undefined) await settled;
       await acquisition.leave();

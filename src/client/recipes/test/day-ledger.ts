@@ -6,8 +6,8 @@ export type DayPromise =
   | "signal"
   | "token"
   | "register"
-  | "tick twice"
-  | "tick untold"
+  | "duplicate occurrence"
+  | "unreported occurrence"
   | "presence"
   | "view"
   | "progress"
@@ -64,7 +64,7 @@ export class DayLedger {
 
   write(name: string, { token, value }: FencedCounter): void {
     const counter = this.#counters.get(name)!;
-    if (token < counter.token) return this.count("writes refused by token");
+    if (token < counter.token) return this.count("writes rejected by fencing token");
     this.check(value === counter.value + 1, "register", `token ${token} of ${name} wrote ${value} over ${counter.value}`);
     counter.value = value;
     this.count(`writes under ${name}`);
@@ -72,23 +72,23 @@ export class DayLedger {
 
   onStarted(scheduledAt: Date): void {
     this.#settle(scheduledAt, this.#started);
-    this.count("ticks started");
+    this.count("occurrences started");
   }
 
   onSkipped({ scheduledAt, reason }: SkippedTick): void {
     if (reason === "unconfirmed") this.#unconfirmed.add(scheduledAt.getTime());
     else this.#settle(scheduledAt, this.#skipped);
-    this.count(`ticks ${reason}`);
+    this.count(`occurrences ${reason}`);
   }
 
   #settle(scheduledAt: Date, into: Set<number>): void {
     const tick = scheduledAt.getTime();
-    this.check(!this.#started.has(tick) && !this.#skipped.has(tick), "tick twice", scheduledAt.toISOString());
+    this.check(!this.#started.has(tick) && !this.#skipped.has(tick), "duplicate occurrence", scheduledAt.toISOString());
     into.add(tick);
   }
 
   checkTold(tick: number): void {
     const isTold = this.#started.has(tick) || this.#skipped.has(tick) || this.#unconfirmed.has(tick);
-    this.check(isTold, "tick untold", new Date(tick).toISOString());
+    this.check(isTold, "unreported occurrence", new Date(tick).toISOString());
   }
 }

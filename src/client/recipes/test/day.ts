@@ -19,7 +19,7 @@ const SAMPLE_MS = 1_000;
 const TIMING = { heartbeatMs: 500, electionTimeoutMs: 1_500 };
 /** Avoids replaying hours of log at each restart. History still covers the last quiet period. */
 const SHORT_MEMORY = { snapshotLogBytesMin: 64 << 10, historyMs: 300_000, historyRevisionsMin: 100 };
-const WORKS = ["writes under lock", "writes under election", "writes under singleton", "ticks started"];
+const WORKS = ["writes under lock", "writes under election", "writes under singleton", "occurrences started"];
 
 export type DayResult = Pick<DayLedger, "broken" | "counts">;
 
@@ -136,7 +136,7 @@ class Day {
       this.#ledger.check(kv?.text() === owner, "presence", `${owner} is absent ${when}`);
       const { kvs } = await engine!.range(DAY_VIEWED);
       const caughtUp = view!.at(Math.max(...kvs.map(({ modRevision }) => modRevision)));
-      await caughtUp.catch(() => this.#ledger.check(false, "view", `that of ${owner} stays behind ${when}`));
+      await caughtUp.catch(() => this.#ledger.check(false, "view", `the view of ${owner} did not catch up ${when}`));
     }
   }
 
@@ -144,7 +144,7 @@ class Day {
     for (const [revision, texts] of this.#shown) {
       const stored = textOf((await this.#cluster.nodes[0]!.engine!.range(DAY_VIEWED, { revision })).kvs);
       for (const text of texts) this.#ledger.check(text === stored, "view", `revision ${revision} is ${stored}, not ${text}`);
-      this.#ledger.count("revisions of views compared");
+      this.#ledger.count("view revisions compared");
     }
     this.#shown.clear();
   }

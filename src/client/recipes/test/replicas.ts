@@ -42,7 +42,7 @@ export class Replicas extends SimCluster {
     promise.then(settle, settle);
     const end = this.now + WAIT_MS_MAX;
     await this.scheduler.run(() => isSettled || this.now > end);
-    if (!isSettled) throw new Error("the promise has not settled");
+    if (!isSettled) throw new Error("timed out waiting for the promise to settle");
     return promise;
   }
 

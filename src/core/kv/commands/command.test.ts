@@ -32,7 +32,7 @@ function refused(build: (batch: CommandBatch) => void): RefusalCode | undefined 
 
 function applyBytes(machine: KvMachine, commands: Uint8Array, count: number): (RefusalCode | undefined)[] {
   machine.begin({ index: machine.appliedIndex + 1, term: 1, clockMs: 0, featureLevel: 1, commands, count }, true);
-  for (let steps = 0; !machine.step(10); steps++) assert(steps < 10_000, "an entry ends");
+  for (let steps = 0; !machine.step(10); steps++) assert(steps < 10_000, "applying an entry terminates");
   const reader = new ResultReader(machine.results());
   const refusals: (RefusalCode | undefined)[] = [];
   while (reader.next()) refusals.push(reader.refusal?.code);

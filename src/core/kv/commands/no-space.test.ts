@@ -66,7 +66,7 @@ test("an over-quota command keeps its position in the batch and is rejected, whi
   });
   const admitted = withoutGrowth(record, count, REFUSAL);
   assert.deepEqual(admitted.subarray(0, BATCH_PREFIX_BYTES), record.subarray(0, BATCH_PREFIX_BYTES));
-  assert.equal(growth(admitted, count), "none", "another leader would refuse none of the commands");
+  assert.equal(growth(admitted, count), "none", "another leader would reject none of the commands");
   assert.ok(admitted.byteLength < 300);
   const results = apply(machine, { record: admitted, count });
   for (const refused of [true, false, true, false]) {

@@ -111,7 +111,7 @@ export class EntryApplier {
   }
 
   begin(entry: MachineEntry, wantsResults: boolean): void {
-    assert(this.entry === undefined, "one entry is applied at a time");
+    assert(this.entry === undefined, "the previous entry must be finished before the next begins");
     const context = this.#context;
     this.entry = entry;
     this.revisionBefore = this.omittedRevision = context.revision;

@@ -242,7 +242,7 @@ test("a snapshot includes all leases, even empty ones and those with a reused ID
   assert.deepEqual([read(restored, LEASE).ttlMs, read(restored, LEASE).dueMs], [77, 82]);
   assert.deepEqual(keysOf(restored, "0000000000030000"), ["new"]);
   for (const member of [again, restored]) apply(member, (batch) => batch.deleteKey(bytesOf("new")));
-  assert.equal(restored.leases, 1, "the lease that the put made ended with its key");
+  assert.equal(restored.leases, 1, "the put's implicit lease was deleted with its key");
   assert.equal(stateHash(restored), stateHash(again));
 });
 

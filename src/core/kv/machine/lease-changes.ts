@@ -76,7 +76,7 @@ export class LeaseChanges {
    */
   endSome(budget: number, revision: number): number {
     const keys = this.#keys;
-    assert(keys !== undefined, "a lease is ending");
+    assert(keys !== undefined, "a lease removal must be in progress");
     let left = keys.prepare(budget);
     while (left > 0) {
       left--;
@@ -107,7 +107,7 @@ export class LeaseChanges {
    */
   renewSome(budget: number, clockMs: number, results: ResultWriter | undefined): number {
     const ids = this.#ids;
-    assert(ids !== undefined, "a renewal is under way");
+    assert(ids !== undefined, "a lease renewal must be in progress");
     const count = ids.length / LEASE_ID_BYTES;
     let left = budget;
     while (left > 0 && this.#renewed < count) {

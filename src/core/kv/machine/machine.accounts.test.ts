@@ -108,7 +108,11 @@ test("a malformed caller never throws and has no permissions, whether or not aut
     for (const callers of [...wrongCallers.map((text) => run(1, text)), ...cut, run(0, ROOT.text)])
       assert.deepEqual(applyWith(machine, batchOf(put("z")), { callers }), ["badToken"]);
     const two = batchOf((batch) => ["y", "z"].forEach((key) => put(key)(batch)));
-    assert.deepEqual(applyWith(machine, two, { callers: whole }), ["applied", "badToken"], "runs that end too early");
+    assert.deepEqual(
+      applyWith(machine, two, { callers: whole }),
+      ["applied", "badToken"],
+      "the caller runs cover too few commands",
+    );
   }
   const machine = machineWithUsers();
   const texts = fc.oneof(
@@ -164,7 +168,7 @@ test("corrupt auth changes never throw, have no effect if rejected, and are neve
   );
   assert.ok(seen.has("applied") && seen.has("malformed"));
   assert.deepEqual(outcomes(apply(machine, by(ANN, put("z")))), ["writeDenied"]);
-  assert.ok(restore(slicesOf(readSnapshot(machine), 4_096)) instanceof KvMachine, "all that was applied can be restored");
+  assert.ok(restore(slicesOf(readSnapshot(machine), 4_096)) instanceof KvMachine, "the applied state can be restored");
 });
 
 test("commands keep their callers when growing commands are removed from the batch", () => {
@@ -198,7 +202,7 @@ test("a user can neither use nor close another's session, even after a snapshot"
       assert.deepEqual(outcomes(apply(machine, by(other, close))), [other === ANONYMOUS ? "noUser" : "sessionGone"]);
     }
     assert.deepEqual(applyWith(machine, by(ANN, put("a")), { session }), ["applied"]);
-    assert.equal(machine.revision, 2, "the owner has got the remembered answer");
+    assert.equal(machine.revision, 2, "the owner received the cached response");
     assert.deepEqual(outcomes(apply(machine, by(ANN, close))), ["applied"]);
   }
 });
@@ -270,6 +274,6 @@ test("authors use bounded memory, and all members evict the same ones", () => {
   assert.equal(stateHash(restored), stateHash(one));
   const known = Array.from({ length: one.revision + 1 }, (_, revision) => revision).filter((at) => one.authorOf(at) !== "");
   assert.ok(known.length * NAME_LENGTH_MAX <= AUTHORS_BYTES_MAX && known.length > 3_000, `${known.length} authors`);
-  assert.equal(known[0], one.revision - known.length + 1, "the oldest are forgotten");
+  assert.equal(known[0], one.revision - known.length + 1, "the oldest authors are evicted");
   for (const revision of known) assert.equal(restored.authorOf(revision), name(revision));
 });

@@ -214,7 +214,7 @@ function restored(machine: KvMachine, sliceBytes: number, seed: number): KvMachi
   const restoring = new SnapshotRestoring({ table: createTable({ hashSeed: { low: seed, high: 3 } }) });
   const reading = readSnapshot(machine);
   for (let slice = reading.read(sliceBytes); slice !== undefined; slice = reading.read(sliceBytes)) {
-    assert.equal(restoring.write(slice), undefined, "a state that was applied can be restored");
+    assert.equal(restoring.write(slice), undefined, "an applied state can be restored");
   }
   const made = restoring.finish({ index: machine.appliedIndex, term: machine.appliedTerm });
   assert.ok(made instanceof KvMachine);
@@ -242,7 +242,7 @@ function standing(machine: KvMachine): unknown {
 function applyBusily(machine: KvMachine, entry: MachineEntry, wanted: boolean, draw: Draw): Uint8Array {
   machine.begin(entry, wanted);
   for (let steps = 0; !machine.step(1 + draw(4)); steps++) {
-    assert.ok(steps < 1_000_000, "an entry ends");
+    assert.ok(steps < 1_000_000, "applying an entry terminates");
     if (draw(4) === 0) machine.maintain(1 + draw(5));
     if (draw(8) === 0) machine.pin()?.release();
     if (draw(8) > 0) continue;

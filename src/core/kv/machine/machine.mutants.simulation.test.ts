@@ -28,7 +28,7 @@ describe("the property rejects a state machine in which", () => {
         }),
         { numRuns: 2_500, seed: 1, endOnFailure: true },
       );
-      assert.ok(outcome.failed, "the property did not find the error");
+      assert.ok(outcome.failed, "the property did not detect the mutant");
       if (outcome.errorInstance instanceof opened.NothingToSpoil) throw outcome.errorInstance;
     });
   }

@@ -134,7 +134,7 @@ test("a put's lease ID is the put's position in the log", () => {
   });
   for (let i = 0; i < 3; i++) results.next();
   assert.equal(results.prevKv()?.lease, "0000000000010001");
-  assert.equal(machine.leases, 0, "overwriting without a time to live clears it");
+  assert.equal(machine.leases, 0, "overwriting without a TTL clears it");
 });
 
 test("a compacted revision can be read only by the holder of a pin", () => {
@@ -194,7 +194,7 @@ test("a range above the size limit is rejected, and a page stops at its limit", 
   const limited = range(machine, { limit: 2 }, { answerBytesMax: 300 });
   assert("kvs" in limited && limited.more && limited.count === 9);
   const one = range(machine, {}, { bytesMax: 1 });
-  assert("kvs" in one && one.returned === 1, "a page is never empty while there is more");
+  assert("kvs" in one && one.returned === 1, "a page is never empty while keys remain");
 });
 
 test("a canceled range releases its pin", () => {

@@ -229,7 +229,7 @@ export class KvMachine {
 
   /** Starts applying an entry. It must follow the previous entry, which must be finished. */
   begin(entry: MachineEntry, wantResults: boolean): void {
-    assert(entry.index > this.#index, "entries are applied in order");
+    assert(entry.index > this.#index, "entries must be applied in index order");
     this.#applier.begin(entry, wantResults);
   }
 
@@ -340,7 +340,7 @@ export class KvMachine {
    * `bytesMax` limits the size of the keys. Must be called between entries.
    */
   lease(id: string, withKeys: boolean, bytesMax: number = ANSWER_BYTES_MAX): LeaseReading | undefined {
-    assert(!this.applying, "leases are read between entries");
+    assert(!this.applying, "leases must be read between entries");
     const { leases } = this.data;
     if (!leases.isLive(id, this.#context.clockMs)) return undefined;
     const pin = this.#pins.holdAnyway(this.#context.revision);
@@ -352,7 +352,7 @@ export class KvMachine {
    * between entries.
    */
   leaseColumns(): LeaseColumns {
-    assert(!this.applying, "leases are read between entries");
+    assert(!this.applying, "leases must be read between entries");
     return this.data.leases.copyColumns();
   }
 
@@ -396,7 +396,7 @@ export class KvMachine {
    * release the returned pin.
    */
   copy(): SnapshotBasis {
-    assert(!this.applying, "a snapshot is taken between entries");
+    assert(!this.applying, "a snapshot must be taken between entries");
     return {
       table: this.table,
       revision: this.#context.revision,

@@ -199,7 +199,7 @@ test("a batch's commands can be retried individually, in any order and alongside
   assert.equal(pair.asked.revision, 5);
   const results = pair.apply(numbered(id, 1, fill));
   const revisions = Array.from({ length: 4 }, () => (results.next(), results.revision));
-  assert.deepEqual(revisions, [6, 7, 2, 3], "1 and 2 are new, 3 and 4 were there");
+  assert.deepEqual(revisions, [6, 7, 2, 3], "1 and 2 are new, 3 and 4 are duplicates");
 });
 
 function refusalOf(reader: ResultReader): RefusalCode | undefined {

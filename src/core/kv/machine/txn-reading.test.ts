@@ -43,5 +43,5 @@ test("a read-only transaction finishes reading past revisions that are compacted
     assert.ok(kvs.every(({ modRevision }) => modRevision <= revision));
   }
   while (!machine.maintain(1_000));
-  assert.equal(machine.freedRevision, machine.compactRevision, "history is freed after the read has ended");
+  assert.equal(machine.freedRevision, machine.compactRevision, "history is freed after the read completes");
 });

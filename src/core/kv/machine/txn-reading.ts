@@ -60,7 +60,7 @@ export class TxnReading {
 
   /** Returns the result, encoded for ResultReader. */
   result(): Uint8Array<ArrayBuffer> | ReadRefused {
-    assert(this.#isDone, "a transaction is read to its end before its result is taken");
+    assert(this.#isDone, "step() must finish the transaction before result() is called");
     return this.#refused ?? this.#results.take();
   }
 

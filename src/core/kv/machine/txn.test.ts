@@ -317,7 +317,7 @@ describe("a key is written at most once on a path", () => {
     ["sibling puts", [nested({ success: [put("a")] }), nested({ failure: [put("a")] })]],
     ["a nested put and a sibling's deletion", [nested({ success: [put("a")] }), nested({ success: [drop("a")] })]],
     ["a nested deletion and a put", [nested({ success: [dropRange("a", "b")] }), put("aa")]],
-    ["within a nested one", [nested({ success: [put("a"), put("a")] })]],
+    ["within a nested transaction", [nested({ success: [put("a"), put("a")] })]],
     ["two levels apart", [put("a"), nested({ success: [nested({ failure: [drop("a")] })] })]],
   ];
   for (const [name, success] of duplicates) {
@@ -328,11 +328,14 @@ describe("a key is written at most once on a path", () => {
   }
   const allowed: [string, Partial<TxnCommand>][] = [
     ["deletions overlap", { success: [drop("a"), dropRange("", undefined), drop("a")] }],
-    ["a deletion beside a put", { success: [dropRange("a", "b"), put("b"), dropRange("c", undefined)] }],
+    ["a deletion next to a put", { success: [dropRange("a", "b"), put("b"), dropRange("c", undefined)] }],
     ["the same key in both branches", { success: [put("a")], failure: [put("a"), drop("b")] }],
-    ["the same key in both branches of a nested one", { success: [nested({ success: [put("a")], failure: [drop("a")] })] }],
+    [
+      "the same key in both branches of a nested transaction",
+      { success: [nested({ success: [put("a")], failure: [drop("a")] })] },
+    ],
     ["an interval that ends before it starts", { success: [put("b"), dropRange("c", "a")] }],
-    ["reads of what is written", { success: [put("a"), get("a"), range("", undefined)] }],
+    ["reads of written keys", { success: [put("a"), get("a"), range("", undefined)] }],
   ];
   for (const [name, parts] of allowed) {
     test(`but ${name}`, () => {
@@ -534,7 +537,7 @@ test("a corrupted transaction is applied safely and identically on all members, 
       for (const [at, machine] of members.entries()) {
         run(machine, { success: [put("a", "1"), put("b", "2")] });
         machine.begin({ index: 2, term: 1, clockMs: 5, featureLevel: 1, commands, count }, at === 0);
-        for (let steps = 0; !machine.step(at === 0 ? 100 : 1); steps++) assert(steps < 100_000, "an entry ends");
+        for (let steps = 0; !machine.step(at === 0 ? 100 : 1); steps++) assert(steps < 100_000, "applying an entry terminates");
       }
       assert.equal(stateHash(members[0]!), stateHash(members[1]!));
     }),

@@ -82,7 +82,7 @@ export class LeaseReading {
 
   /** Returns the lease, or "tooLarge" if its keys exceed the response size limit. */
   result(): LeaseAnswer | "tooLarge" {
-    assert(this.#done, "a lease is read to its end before its result is taken");
+    assert(this.#done, "step() must finish the lease read before result() is called");
     if (this.#tooLarge) return "tooLarge";
     return { ttlMs: this.#ttlMs, dueMs: this.#dueMs, keys: this.#writer.take(), count: this.#packed };
   }

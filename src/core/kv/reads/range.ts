@@ -119,7 +119,7 @@ export class RangeReading {
   }
 
   result(): RangeAnswer | ReadRefused {
-    assert(this.#phase === "done", "a range is read to its end before its result is taken");
+    assert(this.#phase === "done", "step() must finish the range read before result() is called");
     if (this.#refused !== undefined) return this.#refused;
     const returned = this.#returned;
     const more = this.#more;

@@ -70,7 +70,7 @@ test("a stream truncated at any point is rejected", () => {
   const stream = streamOf(createFilled());
   for (let length = 0; length < stream.length; length++) {
     const fault = restore(stream.subarray(0, length), 13);
-    assert(fault instanceof SnapshotFault, `cut at ${length}`);
+    assert(fault instanceof SnapshotFault, `truncated at ${length}`);
   }
 });
 

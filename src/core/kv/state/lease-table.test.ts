@@ -48,7 +48,7 @@ test("a lease created by a put ends with its last key, but a granted one does no
     const table = new LeaseTable();
     const id = idOf(1);
     table.add({ id, ttlMs: 1, dueMs: 1, kind });
-    assert.equal(table.settle(), kind === LEASE_GRANTED, "a lease that a put made does not exist without a key");
+    assert.equal(table.settle(), kind === LEASE_GRANTED, "a put's implicit lease does not exist without a key");
     for (const ref of [7, 5, 9]) table.attach(id, ref);
     table.detach(id, 5);
     table.detach(id, 5);

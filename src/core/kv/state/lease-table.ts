@@ -148,7 +148,7 @@ export class LeaseTable {
 
   /** Adds a lease. The ID must be new, and `count` must be below LEASES_MAX. */
   add(lease: NewLease): void {
-    assert(!this.has(lease.id) && this.#size < LEASES_MAX, "a lease that is added is new and finds room");
+    assert(!this.has(lease.id) && this.#size < LEASES_MAX, "an added lease must be new and within LEASES_MAX");
     if (this.#size === this.#heap.length) this.#grow();
     const at = this.#size++;
     const slot = this.#heap[at]!;
@@ -230,7 +230,7 @@ export class LeaseTable {
   /** Removes the lease. Returns the newest records of its keys, in no particular order. */
   end(id: string): LeaseRefs {
     const slot = this.#shard(id).get(id);
-    assert(slot !== undefined, "a lease that ends exists");
+    assert(slot !== undefined, "a removed lease must exist");
     const refs = this.#refsOf(slot);
     this.#remove(id, slot);
     return refs;

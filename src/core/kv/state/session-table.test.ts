@@ -44,7 +44,7 @@ test("the window is bounded, and advances as responses are acknowledged", () => 
   const table = opened(8);
   assert.equal(begin(table, 8), SESSION_APPLY);
   assert.equal(begin(table, 9), SESSION_WINDOW);
-  assert.equal(begin(table, 9, 1), SESSION_APPLY, "acknowledging one answer makes room for one command");
+  assert.equal(begin(table, 9, 1), SESSION_APPLY, "acknowledging one response frees one slot");
   assert.equal(begin(table, 10, 1), SESSION_WINDOW);
   assert.equal(begin(table, 1), SESSION_WINDOW, "an acknowledged command is not applied again");
   assert.equal(begin(table, 2), SESSION_APPLY, "a lower acknowledgement does not move the window back");
@@ -136,7 +136,7 @@ test("the oldest responses across all sessions are evicted first and marked as d
     table.remember(1, 0, 0, sequence, bytes);
   }
   assert.equal(begin(table, 1), SESSION_ANSWERED);
-  assert.equal(table.answeredFlags, KEPT_BYTES, "the first answer is still kept, because all answers fit exactly");
+  assert.equal(table.answeredFlags, KEPT_BYTES, "the first response is still cached, because all responses fit exactly");
   applied(table, 2, 0, bytes);
   assert.equal(begin(table, 1), SESSION_ANSWERED);
   assert.deepEqual([table.answeredFlags, table.answeredBytes.length, table.answeredRevision], [KEPT_NOT, 0, 101]);

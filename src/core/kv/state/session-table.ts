@@ -218,7 +218,7 @@ export class SessionTable {
    */
   remember(op: number, refusal: number, flags: number, revision: number, bytes: Uint8Array = NO_BYTES): void {
     const session = this.#last;
-    assert(session !== undefined, "begin() is called before remember()");
+    assert(session !== undefined, "begin() must be called before cacheResult()");
     const at = this.#at;
     const sequence = this.#sequence;
     session.what[at] = op | (refusal << 8) | (flags << 16);

@@ -34,14 +34,14 @@ export class EventQueue {
   }
 
   at(position: number): number {
-    assert(position >= this.first && position < this.end, "an event that is asked for is held");
+    assert(position >= this.first && position < this.end, "the event position must be within the queue");
     const at = position - this.#base;
     return this.#chunks[at >>> CHUNK_LOG2]![at & (CHUNK - 1)]!;
   }
 
   /** Drops the first event. */
   shift(): void {
-    assert(this.first < this.end, "an event that is dropped is held");
+    assert(this.first < this.end, "the event queue must not be empty on shift()");
     this.first++;
     if (this.first - this.#base === CHUNK) {
       this.#spare = this.#chunks.shift();

@@ -109,7 +109,7 @@ test("the ledger matches one that scans every revision", () => {
               assert.equal(
                 ledger.freedAnyway(limits),
                 plain.freedAnyway(limits),
-                `held: ${revisionsMax} revisions, ${bytesMax} bytes`,
+                `retained: ${revisionsMax} revisions, ${bytesMax} bytes`,
               );
             }
           for (const bytes of [0, 1, 150]) assert.equal(ledger.revisionFreeing(bytes), plain.freeing(bytes), `freeing ${bytes}`);

@@ -56,7 +56,7 @@ export class HistoryLedger {
   #last: number;
 
   constructor(limits: HistoryLimits, compactRevision: number) {
-    assert(areHistoryLimits(limits), "history keeps at least one revision");
+    assert(areHistoryLimits(limits), "history limits must retain at least one revision");
     this.#bounds = limits;
     this.#compacted = compactRevision;
     this.#last = compactRevision;
@@ -68,7 +68,7 @@ export class HistoryLedger {
 
   /** Sets new limits. The next trim() applies them. */
   limit(limits: HistoryLimits): void {
-    assert(areHistoryLimits(limits), "history keeps at least one revision");
+    assert(areHistoryLimits(limits), "history limits must retain at least one revision");
     this.#bounds = limits;
   }
 
@@ -171,7 +171,7 @@ export class HistoryLedger {
 
   /** Adds to the size of a revision. Revisions must be nondecreasing. */
   add(revision: number, bytes: number): void {
-    assert(revision >= this.#last, "revisions never go down");
+    assert(revision >= this.#last, "revisions must not decrease");
     const number = Math.floor(revision / SHARE);
     const share = this.#newest !== undefined && number === this.#newestNumber ? this.#newest : this.#open(number);
     this.#last = revision;
@@ -198,7 +198,7 @@ export class HistoryLedger {
 
   /** Advances the compact revision to this one, which must exist. */
   compact(through: number): void {
-    assert(through <= this.#last, "only existing revisions are compacted");
+    assert(through <= this.#last, "the compact revision must not exceed the last revision");
     while (this.#compacted < through) {
       const number = Math.floor((this.#compacted + 1) / SHARE);
       const share = this.#shares.get(number);

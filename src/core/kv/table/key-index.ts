@@ -107,7 +107,7 @@ export class KeyIndex {
       if (!this.#relieve(segment)) break;
       segment = this.#segment(hash);
     }
-    assert(this.#used[segment]! < SEGMENT_SLOTS - 1, "a segment of the key index keeps an empty slot");
+    assert(this.#used[segment]! < SEGMENT_SLOTS - 1, "a key index segment must keep an empty slot");
     this.#place(segment, ref, hash);
   }
 
@@ -118,7 +118,7 @@ export class KeyIndex {
     const base = (segment & SEGMENTS_MASK) * SEGMENT_WORDS;
     for (let slot = hash >>> (HASH_BITS - SEGMENT_SLOTS_LOG2); ; slot = (slot + 1) & (SEGMENT_SLOTS - 1)) {
       const at = base + slot * 2;
-      assert(words[at] !== 0, "a key that is removed is in the key index");
+      assert(words[at] !== 0, "a removed key must be in the key index");
       if (words[at] !== ref) continue;
       // If the next slot is empty, every probe stops there anyway, so this slot needs no tombstone.
       const end = words[base + ((slot + 1) & (SEGMENT_SLOTS - 1)) * 2] === 0;

@@ -96,7 +96,7 @@ function* randomNumbers(seed: number): Generator<number, never> {
   }
 }
 
-describe("the key order", () => {
+describe("the key tree", () => {
   for (const beginning of ["", "service/region/"]) {
     test(`stays a well-formed tree under random inserts and removals, with the prefix "${beginning}"`, () => {
       const numbers = new NumberOrder(beginning);

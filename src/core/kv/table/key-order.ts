@@ -108,8 +108,8 @@ export class KeyOrder {
     this.#seekRef(ref);
     const leaf = this.#descend();
     const slot = this.#lowerBound(this.leaves, leaf, false);
-    assert(slot < this.leaves.size(leaf) && this.leaves.key(leaf, slot) === ref, "a key that is removed is in the order");
-    assert(this.leaves.count(leaf, slot) === 0, "a key that is removed is not live");
+    assert(slot < this.leaves.size(leaf) && this.leaves.key(leaf, slot) === ref, "a removed key must be in the key tree");
+    assert(this.leaves.count(leaf, slot) === 0, "a removed key must not be live");
     this.leaves.close(leaf, slot);
 
     let below = this.leaves;
@@ -137,8 +137,8 @@ export class KeyOrder {
     this.#seekRef(ref);
     const leaf = this.#descend();
     const slot = this.#lowerBound(this.leaves, leaf, false);
-    assert(slot < this.leaves.size(leaf) && this.leaves.key(leaf, slot) === ref, "a key that changes is in the order");
-    assert(this.leaves.count(leaf, slot) === (live ? 0 : 1), "setLive() changes whether a key is live");
+    assert(slot < this.leaves.size(leaf) && this.leaves.key(leaf, slot) === ref, "an updated key must be in the key tree");
+    assert(this.leaves.count(leaf, slot) === (live ? 0 : 1), "setLive() must change the key's liveness");
     this.leaves.setCount(leaf, slot, live ? 1 : 0);
     for (let level = 0; level < this.height; level++) {
       const above = this.#path[level]!;
@@ -406,7 +406,7 @@ export class KeyOrder {
   }
 
   #growRoot(right: number): void {
-    assert(this.height < HEIGHT_MAX, "the tree of keys is not too high");
+    assert(this.height < HEIGHT_MAX, "the key tree must not exceed its maximum height");
     const below = this.height === 0 ? this.leaves : this.inner;
     const root = this.inner.take();
     this.inner.setSize(root, 1);

@@ -178,7 +178,7 @@ describe("the packed table", () => {
     }
     // An eighth of the slabs, or eight of them, stay pooled. Each of the two size classes keeps one
     // open slab.
-    assert.ok(table.memoryBytes < 24 * 1_048_576, `${table.memoryBytes} bytes are kept for nothing`);
+    assert.ok(table.memoryBytes < 24 * 1_048_576, `${table.memoryBytes} bytes are retained by an empty table`);
   });
 
   test("uses constant memory for a key that is repeatedly overwritten and compacted", () => {

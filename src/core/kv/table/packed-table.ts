@@ -187,7 +187,7 @@ export class PackedTable implements Table {
     this.#admit(key, revision);
     const at = this.#index.find(key, hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh));
     const before = at === 0 ? 0 : this.#word(at, KEY_HEAD);
-    assert(before !== 0 && this.#isPut(before), "a key that is deleted is live");
+    assert(before !== 0 && this.#isPut(before), "a deleted key must be live");
     const ref = this.#allocateRecord(NO_VALUE, undefined, CAUSES.indexOf(record.cause) + 1, revision, 0, 0);
     this.#supersede(at, before, ref);
     this.#live--;
@@ -212,9 +212,12 @@ export class PackedTable implements Table {
   }): RecordRef {
     const { key, value, revision } = record;
     this.#admit(key, Math.max(revision, this.#lastRevision));
-    assert(record.createRevision <= revision && Number.isSafeInteger(record.version), "a restored record has a place in history");
+    assert(
+      record.createRevision <= revision && Number.isSafeInteger(record.version),
+      "a restored record must have a valid create revision and version",
+    );
     const hash = hashKey(key, 0, key.length, this.#seedLow, this.#seedHigh);
-    assert(this.#index.find(key, hash) === 0, "a key that is restored has no record yet");
+    assert(this.#index.find(key, hash) === 0, "a restored key must not already have a record");
     const ref = this.#allocateRecord(value, record.lease, 0, revision, record.createRevision, record.version);
     this.#addKey(key, hash, ref);
     this.#dataBytes += value.length + RECORD_OVERHEAD_BYTES;
@@ -322,7 +325,7 @@ export class PackedTable implements Table {
         finished = false;
         break;
       }
-      assert(at <= this.#control.published, "only published revisions are compacted");
+      assert(at <= this.#control.published, "only published revisions may be compacted");
       if (this.#unlinkedCount + UNLINKED_BY_EVENT > UNLINKED_MAX) this.#reclaim();
       if (done % TOUCHED_AHEAD === 0) this.#checkAhead(Math.min(TOUCHED_AHEAD, recordsMax - done));
       this.#compactEvent(event);
@@ -378,8 +381,8 @@ export class PackedTable implements Table {
   }
 
   #admit(key: Uint8Array, revision: number): void {
-    assert(key.length > 0, "a key is not empty");
-    assert(revision >= this.#lastRevision && revision < REVISION_LIMIT, "revisions never go down");
+    assert(key.length > 0, "a key must not be empty");
+    assert(revision >= this.#lastRevision && revision < REVISION_LIMIT, "revisions must not decrease");
     this.#lastRevision = revision;
   }
 
@@ -392,7 +395,7 @@ export class PackedTable implements Table {
     createRevision: number,
     version: number,
   ): RecordRef {
-    assert(value.length <= VALUE_BYTES_MAX, "a value's size fits into its record");
+    assert(value.length <= VALUE_BYTES_MAX, "the value size must fit in the record header");
     const header = lease === undefined ? RECORD_HEADER_BYTES : RECORD_HEADER_BYTES + LEASE_BYTES;
     const ref = this.#slabs.allocate(header + value.length);
     const slab = ref >>> SLAB_UNITS_LOG2;
@@ -407,7 +410,7 @@ export class PackedTable implements Table {
     words[at + RECORD_CREATE_HIGH] = Math.floor(createRevision / 4294967296) | ((versionHigh & 0x3ff) << HIGH_BITS);
     words[at + RECORD_VERSION_LOW] = version;
     if (lease !== undefined) {
-      assert(/^[0-9a-f]{16}$/.test(lease), "a lease's id is 16 hex digits");
+      assert(/^[0-9a-f]{16}$/.test(lease), "a lease ID must be 16 hex digits");
       words[at + RECORD_LEASE_HIGH] = Number.parseInt(lease.slice(0, 8), 16);
       words[at + RECORD_LEASE_LOW] = Number.parseInt(lease.slice(8), 16);
     }
@@ -461,7 +464,7 @@ export class PackedTable implements Table {
     this.#historyBytes -= EVENT_BYTES;
     const before = this.#word(event, RECORD_PREVIOUS);
     if (before !== 0) {
-      assert(this.#isPut(before), "a deletion is compacted before the record that follows it");
+      assert(this.#isPut(before), "a tombstone must be compacted before the record that follows it");
       this.#setWord(event, RECORD_PREVIOUS, 0);
       this.#unlinkRecord(before, this.#putBytes(before));
     }
@@ -494,13 +497,16 @@ export class PackedTable implements Table {
     let revision = 0;
     for (let i = first; i < end; i++) {
       const next = this.revision(this.#events.at(i));
-      assert(next >= revision, "events are in the order of their revisions");
+      assert(next >= revision, "events must be in revision order");
       revision = next;
     }
     for (let i = first; i < end; i++) {
       const event = this.#events.at(i);
       const before = this.#word(event, RECORD_PREVIOUS);
-      assert(before === 0 || this.#word(before, RECORD_KEY) === this.#word(event, RECORD_KEY), "a chain is of one key");
+      assert(
+        before === 0 || this.#word(before, RECORD_KEY) === this.#word(event, RECORD_KEY),
+        "all records in a version chain must have the same key",
+      );
     }
   }
 

@@ -41,7 +41,7 @@ export class SharedControl {
   }
 
   publish(revision: number): void {
-    assert(revision >= this.#published && revision < REVISION_LIMIT, "published revisions never go down");
+    assert(revision >= this.#published && revision < REVISION_LIMIT, "the published revision must not decrease");
     const low = revision >>> 0;
     const high = Math.floor(revision / 4294967296);
     const highBefore = Math.floor(this.#published / 4294967296);
@@ -53,7 +53,7 @@ export class SharedControl {
 
   /** Sets a number on behalf of the table's owner, in a slot from 0 to SHARED_SLOTS - 2. */
   setShared(slot: number, value: number): void {
-    assert(Number.isInteger(slot) && slot >= 0 && slot < SHARED_SLOTS - 1, "a shared slot exists");
+    assert(Number.isInteger(slot) && slot >= 0 && slot < SHARED_SLOTS - 1, "the shared slot number must be in range");
     // The node sets every slot in each iteration of its loop, and few of them change.
     if (this.#slots[slot] === value) return;
     this.#slots[slot] = value;

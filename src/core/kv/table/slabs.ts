@@ -93,7 +93,7 @@ export class Slabs {
     readonly slabsMax: number;
     readonly onGrowth: (growth: SharedTableGrowth) => void;
   }) {
-    assert(options.slabsMax <= SLABS_MAX, "slab numbers fit into 15 bits");
+    assert(options.slabsMax <= SLABS_MAX, "slab numbers must fit in 15 bits");
     this.#control = options.control;
     this.#slabsMax = options.slabsMax;
     this.#onGrowth = options.onGrowth;
@@ -145,7 +145,7 @@ export class Slabs {
   release(ref: number): void {
     const slab = ref >>> SLAB_UNITS_LOG2;
     const size = this.#size[slab]!;
-    assert(size !== POOLED, "a place that is released is in use");
+    assert(size !== POOLED, "a released slot must be in use");
     if (size === LARGE) {
       this.#keep(slab);
       return;
@@ -179,7 +179,7 @@ export class Slabs {
   }
 
   #allocateLarge(units: number): number {
-    assert(units <= (VALUE_BYTES_MAX >>> 3) + SLAB_UNITS, "a value's size fits into its record");
+    assert(units <= (VALUE_BYTES_MAX >>> 3) + SLAB_UNITS, "the value size must fit in the record header");
     // Round up as for small allocations, so that values of similar size can reuse each other's
     // slabs.
     const slab = this.#take(unitsOfSize(sizeOfUnits(units)) * 8);
@@ -218,7 +218,7 @@ export class Slabs {
 
   #add(bytes: number): number {
     const slab = this.#unused.pop() ?? this.words.length;
-    assert(slab < this.#slabsMax, "the table's address space has room");
+    assert(slab < this.#slabsMax, "the table's address space must not be exhausted");
     const buffer = new SharedArrayBuffer(bytes);
     this.words[slab] = new Uint32Array(buffer);
     this.bytes[slab] = new Uint8Array(buffer);

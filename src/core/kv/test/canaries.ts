@@ -25,7 +25,7 @@ export interface Canary {
  */
 export class NothingToSpoil extends Error {
   constructor(name: string) {
-    super(`there is no ${name} to spoil`);
+    super(`mutation target ${name} does not exist`);
     this.name = "NothingToSpoil";
   }
 }
@@ -581,7 +581,7 @@ export const CANARIES: readonly Canary[] = [
       ),
   },
   {
-    name: "a refusal is not remembered",
+    name: "a rejection is not cached",
     spoil: (machine) =>
       replace(sessionsOf(machine), "remember", (original) => (op, refusal, ...rest) => {
         if (refusal === 0) original(op, refusal, ...rest);

@@ -27,7 +27,7 @@ export async function openPrivates(): Promise<typeof import("./opened.ts")> {
       logLevel: "silent",
       plugins: [
         {
-          name: "open privates",
+          name: "expose private members",
           setup: ({ onLoad }) => {
             onLoad({ filter: /\/core\/kv\/.*\.ts$/ }, async ({ path: file }) => {
               if (LEFT_AS_IT_IS.test(file)) return undefined;

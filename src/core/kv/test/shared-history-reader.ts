@@ -32,7 +32,7 @@ function check(key: number, before: number, after: number, answer: SharedHit | u
     modRevision >= oldest && modRevision <= after,
     `revision ${modRevision} of key ${key}, published ${before} to ${after}`,
   );
-  assert.equal(modRevision % HISTORY_KEYS, key, "the record is the key's");
+  assert.equal(modRevision % HISTORY_KEYS, key, "the record belongs to the key");
   assert.ok(!isDeletion(modRevision));
   assert.equal(createRevision, createRevisionOf(modRevision));
   assert.equal(version, versionOf(modRevision));

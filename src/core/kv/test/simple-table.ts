@@ -99,7 +99,7 @@ export class SimpleTable implements Table {
   }
 
   delete(record: { readonly key: Uint8Array; readonly revision: number; readonly cause: DeletionCause }): RecordRef {
-    assert(this.liveRecord(record.key) !== undefined, "a key that is deleted is live");
+    assert(this.liveRecord(record.key) !== undefined, "a deleted key must be live");
     return this.append({ ...record, value: new Uint8Array(0), createRevision: 0, version: 0, lease: undefined, event: true });
   }
 
@@ -111,7 +111,7 @@ export class SimpleTable implements Table {
     readonly version: number;
     readonly lease: string | undefined;
   }): RecordRef {
-    assert(this.find(record.key) === 0, "a key that is restored has no record yet");
+    assert(this.find(record.key) === 0, "a restored key must not have a record");
     return this.append({ ...record, cause: undefined, event: false });
   }
 
@@ -192,7 +192,7 @@ export class SimpleTable implements Table {
 
   event(position: number): RecordRef {
     const record = this.held[position - this.firstEvent];
-    assert(record !== undefined, "an event that is asked for is held");
+    assert(record !== undefined, "the requested event must be retained");
     return record.ref;
   }
 
@@ -216,13 +216,13 @@ export class SimpleTable implements Table {
   }
 
   publish(revision: number): void {
-    assert(revision >= this.published, "published revisions never go down");
+    assert(revision >= this.published, "the published revision is monotonic");
     this.published = revision;
   }
 
   protected at(ref: RecordRef): SimpleRecord {
     const record = this.records.get(ref);
-    assert(record !== undefined, "a record that is asked for is held");
+    assert(record !== undefined, "the requested record must exist");
     return record;
   }
 
@@ -234,7 +234,7 @@ export class SimpleTable implements Table {
   protected append(record: Omit<SimpleRecord, "ref"> & { readonly event: boolean }): RecordRef {
     assert(record.key.length > 0, "a key is not empty");
     if (record.event) {
-      assert(record.revision >= this.lastRevision, "revisions never go down");
+      assert(record.revision >= this.lastRevision, "revisions are monotonic");
     }
     this.lastRevision = Math.max(this.lastRevision, record.revision);
     const { revision, createRevision, version, lease, cause } = record;

@@ -203,7 +203,7 @@ export class World {
     const expected = this.model.apply(entry.index, entry.clockMs, commands, session);
     this.machine.begin(entry, true);
     for (let i = 0; !this.machine.step(slices[i % slices.length]!); i++) {
-      assert(i < 10_000, "applying an entry comes to an end");
+      assert(i < 10_000, "applying an entry terminates");
       if (!peek) continue;
       this.#checkAll(this.machine.revision);
       this.#pump(2);
@@ -221,12 +221,16 @@ export class World {
         assert.deepEqual(
           [result.refusal, revision, refusal.max],
           [undefined, result.revision, result.revision],
-          "an answer was too long to keep",
+          "the response was too large to cache",
         );
         continue;
       }
       if (reader.cut) {
-        assert.deepEqual([result.refusal, revision, succeeded], [undefined, result.revision, result.succeeded], "a cut result");
+        assert.deepEqual(
+          [result.refusal, revision, succeeded],
+          [undefined, result.revision, result.succeeded],
+          "a truncated result",
+        );
         continue;
       }
       const answers = reader.op === OP_TXN && refusal === undefined ? answersOf(reader, plain) : [];
@@ -390,7 +394,7 @@ export class World {
     assert(reader.next());
     const answers = answersOf(reader, plain);
     const { refusal, succeeded } = reader;
-    assert.deepEqual({ refusal, max: 0, succeeded, answers }, expected, "the answers of a read-only transaction");
+    assert.deepEqual({ refusal, max: 0, succeeded, answers }, expected, "the results of a read-only transaction");
     assert.equal(reader.revision, revision);
   }
 
@@ -468,7 +472,7 @@ export class World {
 
   #assertSilence(watching: Watching, through: number): void {
     for (let at = Math.max(2, watching.received + 1); at <= Math.min(through, this.model.revision); at++) {
-      assert.deepEqual(this.#eventsAt(watching, at), [], "no event is left out");
+      assert.deepEqual(this.#eventsAt(watching, at), [], "no event is skipped");
     }
   }
 
@@ -479,7 +483,7 @@ export class World {
     if (output.kind === "events" || output.kind === "reset")
       assert(watching.creditBytes > 0, "a watch without credit receives no data");
     if (watching.initialWanted) {
-      assert(output.kind === "reset" && output.reason === "initial", "the watch begins with the present key-values");
+      assert(output.kind === "reset" && output.reason === "initial", "the watch starts with the current key-values");
       watching.initialWanted = output.more;
     }
     if (output.kind !== "ended") watching.creditBytes -= output.bytes.length + WATCH_OUTPUT_BYTES;
@@ -501,7 +505,7 @@ export class World {
         break;
       case "ended":
         assert.equal(output.compactRevision, this.machine.compactRevision);
-        assert(watching.received < this.model.compactRevision, "a watch ends only where history is gone");
+        assert(watching.received < this.model.compactRevision, "a watch is canceled only if its history was compacted");
         assert.equal(watching.request.onGap, "throw");
         watching.ended = true;
         break;
@@ -561,7 +565,7 @@ export class World {
 
   #restore(taken: Taking): KvMachine {
     const restoring = new SnapshotRestoring({ table: this.#options.createTable() });
-    for (const slice of taken.slices) assert.equal(restoring.write(slice), undefined, "a whole snapshot is not refused");
+    for (const slice of taken.slices) assert.equal(restoring.write(slice), undefined, "a complete snapshot is accepted");
     const machine = restoring.finish({ index: taken.index, term: 1 });
     assert(machine instanceof KvMachine);
     this.#spoiled(machine);
@@ -611,7 +615,7 @@ export class World {
       this.#assertSilence(watching, this.model.revision);
       if (watching.request.initial) assert(watching.received > 0);
       assert(!watching.progressWanted, "requested progress is sent");
-      assert(watching.part === undefined, "a revision that was begun is sent to its end");
+      assert(watching.part === undefined, "a partly sent revision is completed");
     }
     while (this.#taking !== undefined) this.#readSnapshot(50);
   }
@@ -694,7 +698,7 @@ function unpack(bytes: Uint8Array, count: number): ModelKv[] {
     kvs.push(plain(kv));
     at = kv.next;
   }
-  assert.equal(at, bytes.length, "nothing lies behind the last kv");
+  assert.equal(at, bytes.length, "no trailing bytes follow the last key-value");
   return kvs;
 }
 

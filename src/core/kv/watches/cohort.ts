@@ -141,7 +141,7 @@ export class WatchCohort {
     const { interval } = watcher.request;
     watcher.from = skip === 0 ? 0 : this.#machine.table.seekEvent(next) + skip;
     const isInTime = next >= this.boundary || (next === this.#underWay && watcher.from >= this.#position);
-    assert(watcher.cohort === undefined && isInTime, "a watcher that joins a cohort needs no event that the cohort has passed");
+    assert(watcher.cohort === undefined && isInTime, "a joining watcher must not need events that the cohort has passed");
     const equals = this.#index.get(interval);
     if (equals === undefined) this.#index.add(interval, new Set([watcher]));
     else equals.add(watcher);

@@ -107,7 +107,7 @@ describe("the property rejects a hub in which", () => {
         }),
         { numRuns: 500, seed: 1, endOnFailure: true },
       );
-      assert.ok(outcome.failed, "the property did not find the error");
+      assert.ok(outcome.failed, "the property did not detect the mutant");
       if (outcome.errorInstance instanceof opened.NothingToSpoil) throw outcome.errorInstance;
     });
   }

@@ -78,11 +78,11 @@ test("the cost of an event depends only on the matching watchers", () => {
     scene.watch(3 * MANY, { interval: intervalOf("k", "l") });
     scene.put(Array.from({ length: 100 }, (_, i) => `k${i}`));
     assert.equal(scene.drain().length, 100);
-    assert.ok(scene.table.events <= 201, `${scene.table.events} looks at 100 events`);
+    assert.ok(scene.table.events <= 201, `${scene.table.events} accesses for 100 events`);
     return scene.table.keyLooks;
   });
   // log2(10,000) is about 14, and each step reads a length and a few bytes.
-  assert.ok(costs[1]! < costs[0]! + 100 * 14 * 20, `${costs.join(" and ")} looks at 100 keys`);
+  assert.ok(costs[1]! < costs[0]! + 100 * 14 * 20, `${costs.join(" and ")} accesses for 100 keys`);
 });
 
 test("an output for many watchers is packed once", () => {
@@ -103,7 +103,7 @@ test("an event with very many watchers is sent over several bounded iterations",
   const seen = new Set<number>();
   do {
     const outputs = hubOf(scene.machine).pump(1_000);
-    assert.ok(outputs.length <= 1_000, `${outputs.length} outputs in one turn`);
+    assert.ok(outputs.length <= 1_000, `${outputs.length} outputs in one iteration`);
     for (const { id } of outputs) seen.add(id);
   } while (hubOf(scene.machine).behind);
   assert.equal(seen.size, MANY);
@@ -118,7 +118,7 @@ test("10,000 watchers starting in the past share one pass over history", () => {
   const expected = keys.filter((_, i) => 2 + i >= 2 + (i % 2_500)).length;
   assert.equal(outputs.length, expected);
   // Separate passes would examine 15 million events.
-  assert.ok(scene.table.events < 20 * keys.length, `${scene.table.events} looks at ${keys.length} events`);
+  assert.ok(scene.table.events < 20 * keys.length, `${scene.table.events} accesses for ${keys.length} events`);
 });
 
 test("a watcher near the front is not delayed by watchers far behind, even if they occupy every cohort", () => {
@@ -134,7 +134,7 @@ test("a watcher near the front is not delayed by watchers far behind, even if th
     for (const { id, revision, kind } of hubOf(scene.machine).pump(1_000)) {
       assert.equal(kind, "events");
       const before = seen.get(id);
-      if (before !== undefined) assert.equal(revision, before + 1, "revisions come in order, and none is left out");
+      if (before !== undefined) assert.equal(revision, before + 1, "revisions arrive in order, without gaps");
       seen.set(id, revision);
     }
     if (pumps === 60) assert.equal(seen.get(nearId), scene.machine.revision, "the watcher near the front has caught up");
@@ -156,7 +156,7 @@ test("the interval tree stays balanced under any order of additions and removals
       found,
     );
     assert.deepEqual(found, [wanted]);
-    assert.ok(looks < 1_000, `${looks} looks at one key`);
+    assert.ok(looks < 1_000, `${looks} accesses for one key`);
   }
 });
 
@@ -171,7 +171,7 @@ test("stalled watchers together hold bounded memory, and the others continue", (
     );
     if (round < 2) {
       const bytes = scene.drain().reduce((sum, output) => sum + output.bytes.length, 0);
-      if (round === 1) assert.equal(bytes, 0, "all watchers together already hold more than the bound");
+      if (round === 1) assert.equal(bytes, 0, "the watchers together already exceed the limit");
       else assert.ok(bytes > WATCHES_OWED_BYTES_MAX);
     }
   }
@@ -188,7 +188,7 @@ test("stalled watchers together hold bounded memory, and the others continue", (
   for (let i = 1; i <= 100; i++) hubOf(scene.machine).remove(i);
   scene.watch(1_000, { interval: intervalOf("", undefined) });
   scene.put(["a", "b"]);
-  assert.equal(scene.drain().length, 2, "removed watchers no longer count toward the bound");
+  assert.equal(scene.drain().length, 2, "removed watchers no longer count toward the limit");
 });
 
 test("thousands of watchers that start with a reset all receive it without exhausting the pins", () => {

@@ -122,7 +122,7 @@ test("a huge revision is sent in parts, each built only when the reader has cred
     owed = outputs[0]!.bytes.length + WATCH_OUTPUT_BYTES;
   }
   assert.equal(found.length, keys);
-  assert.deepEqual(found, found.toSorted(), "events come in the order of the operations");
+  assert.deepEqual(found, found.toSorted(), "events arrive in operation order");
 });
 
 test("a watcher that matches few events of a large revision receives them in one output", () => {
@@ -373,7 +373,7 @@ test("a watcher without credit delays no others, and resumes from history when i
     [[1, 2]],
   );
   hubOf(machine).credit(1, first[0]!.bytes.length + WATCH_OUTPUT_BYTES - 1);
-  assert.deepEqual(drain(machine), [], "a watcher must first make up for what it received beyond its credit");
+  assert.deepEqual(drain(machine), [], "a watcher must first repay the credit that it overdrew");
   hubOf(machine).credit(1, 1_000_000);
   assert.deepEqual(
     drain(machine).map(({ revision }) => revision),
@@ -508,12 +508,12 @@ test("a hub that is never pumped does not retain history forever", () => {
     put(machine, "a");
     while (!machine.maintain(10));
   }
-  assert.equal(machine.freedRevision, 1, "history waits for the watcher");
+  assert.equal(machine.freedRevision, 1, "history is retained for the watcher");
   for (let i = 0; i < 9; i++) {
     put(machine, "a");
     while (!machine.maintain(10));
   }
-  assert(machine.freedRevision > 1, "history does not wait forever");
+  assert(machine.freedRevision > 1, "history is not retained forever");
   assert.deepEqual(
     drain(machine).map(({ kind }) => kind),
     ["ended"],

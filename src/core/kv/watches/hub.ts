@@ -130,7 +130,7 @@ export class WatchHub {
    * revision or a gap.
    */
   add(request: WatchRequest): { readonly revision: number } {
-    assert(!this.#watchers.has(request.id), "a watch is added once");
+    assert(!this.#watchers.has(request.id), "watch IDs must be unique");
     const { revision, compactRevision } = this.#machine;
     const next = request.initial ? revision + 1 : (request.fromRevision ?? revision + 1);
     const watcher = new Watcher(request, next);

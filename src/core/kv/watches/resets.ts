@@ -104,7 +104,7 @@ export class WatchResets {
     const part = watcher.reading.result();
     watcher.reading = undefined;
     this.#reading--;
-    assert(!("refused" in part), "a pinned revision can be read");
+    assert(!("refused" in part), "a pinned revision must be readable");
     const { kvs, returned: count, more } = part;
     if (more) {
       watcher.resetFrom = keyAfter(lastKey(kvs, count));

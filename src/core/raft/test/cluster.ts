@@ -106,7 +106,7 @@ export class TestDisk {
     if (write.vote !== undefined) this.vote = write.vote;
     const first = write.entries[0];
     if (first === undefined) return;
-    assert(first.index >= this.firstIndex && first.index <= this.lastIndex + 1, "a disk is written without a gap");
+    assert(first.index >= this.firstIndex && first.index <= this.lastIndex + 1, "disk writes leave no gap in the log");
     this.entries.length = first.index - this.firstIndex;
     this.entries.push(...write.entries);
   }
@@ -216,7 +216,7 @@ export class TestMember {
   }
 
   restart(): void {
-    assert(!this.up, "only a stopped member is started");
+    assert(!this.up, "only a stopped member can be restarted");
     this.up = true;
     this.appliedIndex = this.disk.base.lastIncludedIndex;
     this.raft = this.#start();
@@ -372,7 +372,7 @@ export class TestCluster {
 
   member(letter: string): TestMember {
     const member = this.members.get(letter);
-    assert(member !== undefined, `there is a member ${letter}`);
+    assert(member !== undefined, `member ${letter} exists`);
     return member;
   }
 
@@ -451,7 +451,7 @@ export class TestCluster {
       if (!worked) worked = this.deliverSnapshot();
       if (!worked) return;
     }
-    assert(false, "a cluster settles");
+    assert(false, "the cluster becomes quiescent");
   }
 
   /** Makes a member the leader of all that it can reach, by letting only its timer expire. */

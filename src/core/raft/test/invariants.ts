@@ -61,7 +61,7 @@ export class Invariants {
         `Leader Completeness: ${letter}, leader of ${raft.term}, lacks ${index}/${committed.term}`,
       );
     }
-    assert(raft.lastIndex >= this.committedIndex, `Leader Completeness: the log of ${letter} ends before what is committed`);
+    assert(raft.lastIndex >= this.committedIndex, `Leader Completeness: the log of ${letter} ends before the commit index`);
   }
 
   /** Leader Append-Only: a leader never overwrites or deletes entries in its log (Raft 5.3). */
@@ -69,7 +69,7 @@ export class Invariants {
     if (raft.role !== "leader") return;
     const before = this.#leaderLog.get(raft.term);
     if (before !== undefined) {
-      assert(raft.lastIndex >= before.lastIndex, `Leader Append-Only: the log of ${letter} became shorter`);
+      assert(raft.lastIndex >= before.lastIndex, `Leader Append-Only: the log of ${letter} shrank`);
       const kept = before.lastIndex < raft.firstIndex || raft.termAt(before.lastIndex) === before.lastTerm;
       assert(kept, `Leader Append-Only: ${letter} replaced ${before.lastIndex}`);
     }
@@ -100,7 +100,7 @@ export class Invariants {
       if (record === undefined) continue;
       assert(
         committed.record === undefined || equal(committed.record, record),
-        `State Machine Safety: ${letter} has other bytes at ${index}`,
+        `State Machine Safety: ${letter} has different bytes at ${index}`,
       );
     }
   }
@@ -119,7 +119,7 @@ export class Invariants {
       });
       assert(
         holders.length * 2 > half.length,
-        `${index}/${term} is committed but on the disks of ${holders.map(letterOf).join("")} alone`,
+        `${index}/${term} is committed but persisted only on ${holders.map(letterOf).join("")}`,
       );
     }
   }
@@ -154,7 +154,7 @@ export class Invariants {
           assert(agree || !same, `Log Matching: ${a.letter} and ${b.letter} agree at ${index} but not before`);
           assert(
             !same || equal(mine.record, theirs.record),
-            `Log Matching: ${a.letter} and ${b.letter} hold other bytes at ${index}`,
+            `Log Matching: ${a.letter} and ${b.letter} have different bytes at ${index}`,
           );
           agree = agree && same;
         }

@@ -131,7 +131,7 @@ class ScenarioRun {
         this.#out.push(`${cluster.drop(first === "" ? undefined : this.#link(first))} lost`);
         return;
       case "persist":
-        assert(cluster.member(first).persist(), "there is something to persist");
+        assert(cluster.member(first).persist(), "a disk write is pending");
         return;
       case "propose": {
         const entry = cluster.member(first).propose(rest.join(" "));
@@ -191,7 +191,7 @@ class ScenarioRun {
         }
         return;
       default:
-        assert(false, `"${name}" is a command`);
+        assert(false, `"${name}" is a known command`);
     }
   }
 
@@ -221,7 +221,7 @@ class ScenarioRun {
         this.#cluster.deliverSnapshot();
       }
     }
-    assert(false, "a scenario settles");
+    assert(false, "the scenario becomes quiescent");
   }
 
   #deliver(message: Message): void {

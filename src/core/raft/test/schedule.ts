@@ -114,7 +114,7 @@ export function runSchedule(schedule: Schedule, raft?: typeof Raft): ScheduleOut
         answered++;
         assert.ok(
           index >= read.committed,
-          `a read of ${read.member.letter} was answered ${index} after ${read.committed} was committed`,
+          `a read on ${read.member.letter} got index ${index} after ${read.committed} was committed`,
         );
       }
     }

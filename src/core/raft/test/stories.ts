@@ -228,7 +228,7 @@ export const leaseFromSendTime: Story = (raft) => {
   cluster.messages = [];
   for (const member of cluster.members.values()) member.now += 850;
   cluster.deliver(late[0] as Message);
-  assert.ok(a.raft.leaseUntil() <= sentAt + 900, `a lease until ${a.raft.leaseUntil()} of a round sent at ${sentAt}`);
+  assert.ok(a.raft.leaseUntil() <= sentAt + 900, `the lease lasts until ${a.raft.leaseUntil()} for a round sent at ${sentAt}`);
 };
 
 /** Raft 6: a configuration whose entry was truncated is no longer in effect. */
@@ -324,7 +324,7 @@ export const readNeedsItsOwnRound: Story = (raft) => {
   for (let id = 1; id <= 3; id++) a.raft.requestRead(id);
   a.turn();
   for (const reply of early) cluster.deliver(reply);
-  assert.deepEqual(a.reads, [], "answers to the round before do not confirm this one");
+  assert.deepEqual(a.reads, [], "replies to the previous round do not confirm this one");
   cluster.settle();
   assert.deepEqual(
     a.reads.map(({ requestId }) => requestId),

@@ -62,7 +62,7 @@ export class TallyMachine implements StateMachine {
   }
 
   snapshot(): Iterable<Uint8Array> | AsyncIterable<Uint8Array> {
-    if (this.#options.snapshot === "throws") throw new Error("no image");
+    if (this.#options.snapshot === "throws") throw new Error("injected snapshot failure");
     if (this.#options.snapshot === "gives text") return ["text"] as unknown as Iterable<Uint8Array>;
     const texts = this.texts.slice();
     return this.#options.isAsync === true ? piecesLater(texts) : pieces(texts, this.#options.snapshot === "throws later");
@@ -92,7 +92,7 @@ export class TallyMachine implements StateMachine {
 
 function* pieces(texts: readonly string[], throwsLater: boolean): Generator<Uint8Array> {
   for (const [at, text] of texts.entries()) {
-    if (throwsLater && at > texts.length / 2) throw new Error("no more of the image");
+    if (throwsLater && at > texts.length / 2) throw new Error("injected failure midway through the snapshot");
     yield encoder.encode(`${JSON.stringify(text)}\n`);
   }
 }

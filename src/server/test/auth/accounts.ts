@@ -69,7 +69,7 @@ export class ServerAccounts {
 
   async logIn(name: string, password: string = passwordOf(name)): Promise<string> {
     const answer = await this.ways.grpc(call("Auth.Authenticate", { name, password }));
-    assert.equal(answer.outcome, OK, `the login of ${name}: ${answer.outcome}`);
+    assert.equal(answer.outcome, OK, `failed to authenticate ${name}: ${answer.outcome}`);
     this.tokens.set(name, answer.messages[0]!.token);
     return answer.messages[0]!.token;
   }

@@ -143,7 +143,7 @@ export class PlantedServer extends ServerAccounts {
       const tried = refused.map(async (user) => {
         const reply = await send(this.tokens.get(user));
         const expected = refusal(user === "nobody" ? NO_USER : user === "junk" || user === "stale" ? BAD_TOKEN : DENIED);
-        if (reply.outcome !== expected) wrong.push(`${name} as ${user}: ${reply.outcome}, and not ${expected}`);
+        if (reply.outcome !== expected) wrong.push(`${name} as ${user}: got ${reply.outcome}, expected ${expected}`);
         replies.push([`${name} as ${user}`, reply]);
       });
       await Promise.all(tried);
@@ -166,7 +166,7 @@ export class PlantedServer extends ServerAccounts {
         const sent = send(this.tokens.get(user));
         const reply = await (waitsForEvent ? this.#writeUntil(sent) : sent);
         if (typeof served === "string" ? reply.outcome !== served : !served.test(reply.outcome))
-          wrong.push(`${name} as ${user}: ${reply.outcome}, and not ${served}`);
+          wrong.push(`${name} as ${user}: got ${reply.outcome}, expected ${served}`);
         if (showsSecret(reply) !== reveals) wrong.push(`${name} as ${user} shows ${reveals ? "no" : "a"} secret`);
         reply.close();
         await undo?.(this);

@@ -33,12 +33,12 @@ export class Scene extends ServerAccounts {
    * the difference.
    */
   differs<T>(told: string, { etcd, ours }: { readonly etcd: T; readonly ours: T }): T {
-    if (this.isOurs && !DOCUMENT.includes(told)) this.missed.push(`docs/compatibility.md does not say "${told}"`);
+    if (this.isOurs && !DOCUMENT.includes(told)) this.missed.push(`docs/compatibility.md does not contain "${told}"`);
     return this.isOurs ? ours : etcd;
   }
 
   check(what: string, actual: unknown, expected: unknown): void {
-    if (!isDeepStrictEqual(actual, expected)) this.missed.push(`${what}: ${inspect(actual)}, and not ${inspect(expected)}`);
+    if (!isDeepStrictEqual(actual, expected)) this.missed.push(`${what}: got ${inspect(actual)}, expected ${inspect(expected)}`);
   }
 
   /** Makes a call as a user and checks its outcome. */

@@ -133,7 +133,7 @@ function run(options: AgreementOptions, base: readonly number[], steps: readonly
         assert.equal(tested.count(intervalOf(options, step.interval)), model.count(intervalOf(options, step.interval)), "count");
         break;
       case "seek":
-        assert.equal(tested.seekEvent(revision - step.back), model.seekEvent(revision - step.back), "place of the event");
+        assert.equal(tested.seekEvent(revision - step.back), model.seekEvent(revision - step.back), "event position");
         break;
     }
     for (const table of both) table.publish(revision);
